@@ -61,6 +61,17 @@ pub(super) fn recoveries(seed: u64, nodes: u64, settings: &Settings) -> Vec<Faul
     all.collect()
 }
 
+/// Generates permanent quorum loss while the nodes disagree on the term, or have uncommitted entries.
+pub(super) fn recovery_amid_an_election(seed: u64, nodes: u64, settings: &Settings) -> Vec<Fault> {
+    let rng = &mut Rng::new(seed, "recoveries", 1);
+    if nodes < 3 || !rng.chance(100_000) {
+        return Vec::new();
+    }
+    let at_ms = rng.range(settings.faults_ms / 2, settings.faults_ms - 1_000);
+    let target = super::target(rng, nodes);
+    super::amid_an_election(rng, at_ms, What::Recover { target }).into()
+}
+
 /// Replaces all voters but one with the spares. One departing voter is paused throughout and
 /// receives the whole change at once when it resumes. All nodes crash soon afterwards.
 fn missed(seed: u64, nodes: u64, settings: &Settings) -> Vec<Fault> {

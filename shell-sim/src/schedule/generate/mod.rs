@@ -10,7 +10,7 @@ mod members;
 mod misbehavior;
 mod outage;
 mod overlaps;
-mod profiles;
+pub(crate) mod profiles;
 mod purge;
 mod replicas;
 mod source_partitions;
@@ -62,6 +62,7 @@ impl Schedule {
         let mut faults = basic_faults(seed, nodes, &settings);
         faults.extend(members::faults(seed, nodes, &settings));
         faults.extend(members::recoveries(seed, nodes, &settings));
+        faults.extend(members::recovery_amid_an_election(seed, nodes, &settings));
         disk::settings(seed, &mut settings);
         faults.extend(disk::faults(seed, nodes, &settings));
         faults.extend(disk::fault_matrix(seed, nodes, &mut settings));
@@ -105,6 +106,15 @@ impl Schedule {
         archiver::settings(seed, &mut schedule.settings);
         schedule
     }
+}
+
+/// Replaces the leader, and lets a disaster strike at a step of that.
+pub(crate) fn amid_an_election(rng: &mut Rng, at_ms: u64, disaster: What) -> [Fault; 2] {
+    let step = *rng.pick(&["vote_granted", "leader_elected"]);
+    [
+        profiles::leader_change(rng, at_ms),
+        Fault::new(at_ms, 0, disaster).when(step),
+    ]
 }
 
 /// Returns 0 half of the time, otherwise a rate up to `most`. Small and large magnitudes are both

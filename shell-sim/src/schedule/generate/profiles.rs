@@ -107,7 +107,7 @@ fn purge(rng: &mut Rng, at_ms: u64) -> Fault {
 }
 
 /// Ends the leader's term in one of the ways that it can end.
-pub(super) fn leader_change(rng: &mut Rng, at_ms: u64) -> Fault {
+pub(crate) fn leader_change(rng: &mut Rng, at_ms: u64) -> Fault {
     let (target, sides) = (
         Target::Leader,
         *rng.pick(&[Sides::Both, Sides::In, Sides::Out]),

@@ -53,6 +53,14 @@ pub(super) fn recover(env: &mut Env<'_>, from: usize) -> Verdict {
     Ok(())
 }
 
+/// Stops expecting a wiped node to rejoin, because its machine is lost.
+pub(crate) fn forget_wipe(env: &mut Env<'_>) -> Verdict {
+    env.call(|membership: &mut Membership, _| {
+        membership.voters_before_wipe = None;
+        Ok(())
+    })
+}
+
 /// Reads the log of a stopped node, whose disk the operator has made readable.
 pub(crate) fn read_stopped(env: &mut Env<'_>, node: usize) -> Result<Recovered, Violation> {
     env.nodes[node].armed.clear();

@@ -19,8 +19,9 @@ use crate::engine::{Env, PerNode, SimulatedNode, node_id, node_index};
 use crate::oracles::streams::recovery_keeps_the_streams::check_plan;
 use crate::oracles::{Oracles, Verdict};
 use crate::rng::Rng;
+use crate::schedule::generate::amid_an_election;
 use crate::schedule::{Fault, Schedule, Sides, Target, What};
-use crate::workloads::members::recover::{force, read_stopped};
+use crate::workloads::members::recover::{force, forget_wipe, read_stopped};
 
 /// What the operator has read so far, by surviving machine.
 type Inspection = Rc<RefCell<BTreeMap<usize, DataDirectory>>>;
@@ -29,7 +30,7 @@ type Inspection = Rc<RefCell<BTreeMap<usize, DataDirectory>>>;
 pub(super) fn extend(schedule: &mut Schedule, rng: &mut Rng) {
     let settings = &schedule.settings;
     let is_special = FAILOVER_STREAM.get(settings) + LOST_REGISTRY.get(settings) > 0;
-    if STREAMS.get(settings) == 0 || is_special || !rng.chance(250_000) {
+    if STREAMS.get(settings) == 0 || is_special || !rng.chance(500_000) {
         return;
     }
     let nodes = schedule.nodes;
@@ -62,6 +63,15 @@ pub(super) fn extend(schedule: &mut Schedule, rng: &mut Rng) {
             .faults
             .push(Fault::new(at_ms + 330 * attempt, 0, disaster));
     }
+    if rng.chance(600_000) {
+        let disaster = What::of_workload(StreamFault::LoseMachines { count, first });
+        schedule
+            .faults
+            .retain(|fault| !matches!(fault.what, What::Members { .. }));
+        schedule
+            .faults
+            .extend(amid_an_election(rng, at_ms - 2_000, disaster));
+    }
 }
 
 /// Strikes only if every stream has a complete copy on the other machines.
@@ -77,6 +87,7 @@ pub(super) fn lose_machines(env: &mut Env<'_>, count: u64, first: u64) -> Verdic
     for node in 0..machines {
         process::stop(env, node)?;
     }
+    forget_wipe(env)?;
     let inspection = Inspection::default();
     let hosts = env.workload::<Hosts>().expect("it is enabled");
     let names = env
@@ -105,14 +116,16 @@ pub(super) fn recover_copy(env: &mut Env<'_>, node: usize, stream: &Stream) -> V
 }
 
 fn is_recoverable(env: &Env<'_>, lost: &[usize]) -> bool {
-    let is_sound = |member: &SimulatedNode| {
-        member.is_absent || !member.wiped && !member.corrupt && !member.disk.segments.is_harmed()
+    let is_sound = |(node, member): (usize, &SimulatedNode)| {
+        member.is_absent
+            || lost.contains(&env.machine_of(node))
+            || !member.wiped && !member.corrupt && !member.disk.segments.is_harmed()
     };
     let survives = |nodes: &PerNode<SimulatedNode>, oracles: &Oracles| {
         let is_complete = |(node, member): (usize, &SimulatedNode)| {
             !member.is_absent && !lost.contains(&env.machine_of(node)) && oracles.can_survive(node)
         };
-        nodes.values().all(is_sound) && nodes.iter().any(is_complete)
+        nodes.iter().all(is_sound) && nodes.iter().any(is_complete)
     };
     let machines = env.machines.len();
     let operator = env.workload::<StreamOperator>().expect("it is enabled");
