@@ -41,6 +41,8 @@ pub struct Bucket {
     pub objects: BTreeMap<ObjectName, Stored>,
     /// The transactions of the files whose expiry has started.
     pub expired: GtidSet,
+    /// The transactions of all closed files that have ever had a manifest.
+    pub archived: GtidSet,
 }
 
 impl Default for Bucket {
@@ -48,6 +50,7 @@ impl Default for Bucket {
         let mut bucket = Bucket {
             objects: BTreeMap::new(),
             expired: GtidSet::new(),
+            archived: GtidSet::new(),
         };
         for name in FOREIGN.into_iter().filter_map(ObjectName::parse) {
             bucket.put(name, Body::Foreign, true, 0);
@@ -59,6 +62,11 @@ impl Default for Bucket {
 impl Bucket {
     /// Creates or replaces an object.
     pub fn put(&mut self, name: ObjectName, body: Body, is_sound: bool, unix_us: u64) {
+        if let Body::Manifest(file) = &body
+            && !file.is_partial()
+        {
+            self.archived.union(&file.gtids);
+        }
         let stored = Stored {
             body,
             listed: Object {

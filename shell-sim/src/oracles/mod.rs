@@ -30,9 +30,12 @@ pub use self::admin::shell_state_matches_the_log::ShellState;
 pub use self::admin::the_status_is_accurate::{Observed, the_status_is_accurate};
 pub use self::all::Oracles;
 pub use self::archive::archive_loses_nothing::{
-    archive_is_own, delete_is_allowed, histories_stay_apart, manifest_is_true, purged_is_archived,
+    archive_is_own, delete_is_allowed, expiry_is_in_order, histories_stay_apart, manifest_is_true,
+    part_was_superseded, position_is_archived, purged_is_archived, recoverable_is_true,
 };
-pub use self::archive::archived_binlog_is_served::{check_replay_end, replay_failed};
+pub use self::archive::archived_binlog_is_served::{
+    check_lookups, check_replay_end, replay_failed,
+};
 pub use self::archive::extracts_are_exact::extracts_are_exact;
 pub use self::configurations::{Configurations, text as members_text};
 pub use self::convergence::{NodeReport, membership_lag, node_lag, replica_lag, source_lag};

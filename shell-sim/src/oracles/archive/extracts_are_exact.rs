@@ -1,9 +1,10 @@
-//! Promise 3, for plain files: checks that what a restore reads from a binlog file (its summary, a range
-//! of it, or the transaction at a time) matches the stored transactions.
+//! Promise 3, for plain files: checks that what a restore or an import reads from a binlog file (its summary,
+//! a range of it, or the transaction at a time) matches the stored transactions.
 
-use kingbus_archive::{Bound, Excerpt, FileScanner, TimeSearch};
-use kingbus_base::types::Coordinate;
+use kingbus_archive::{Bound, Excerpt, FileScanner, Import, TimeSearch};
+use kingbus_base::types::{Coordinate, Epoch};
 use kingbus_binlog::gtid::GtidSet;
+use kingbus_log::chunk::{Chunk, Part};
 use kingbus_log::state::commit_times::CommitTimes;
 
 use crate::oracles::ingest::one_history::Stored;
@@ -24,6 +25,7 @@ pub fn extracts_are_exact(
     let (bytes, stored) = (history.file_bytes(ordinal), history.in_file(ordinal));
     let us = rng.pick(stored).committed_us() + rng.below(2);
     check_excerpt(name, &bytes, stored, rng)
+        .and_then(|()| check_import(name, &bytes, stored, history))
         .and_then(|()| check_time_search(us, history))
         .map_err(|text| Violation::new("extracts_are_exact", format!("{name}: {text}")))
 }
@@ -59,6 +61,46 @@ fn check_excerpt(name: &str, bytes: &[u8], stored: &[Stored], rng: &mut Rng) -> 
         true => Ok(()),
         false => Err(format!("wrong commit times: {:?}", scanner.commits_us)),
     }
+}
+
+/// Imports the file into a store that ends in the middle of it.
+fn check_import(
+    name: &str,
+    bytes: &[u8],
+    stored: &[Stored],
+    history: &OneHistory,
+) -> Result<(), String> {
+    let (present, missing) = stored.split_at(stored.len() / 2);
+    let mut had = history.executed_before(missing[0].index);
+    had.union(&gtids(present));
+    had.union(&history.never_had());
+    let mut import = Import::new(Epoch(1), had, None);
+    import
+        .begin(name, true)
+        .map_err(|error| error.to_string())?;
+    let mut imported = Vec::new();
+    for fragment in bytes.chunks(4_096) {
+        import.take(fragment).map_err(|error| error.to_string())?;
+        while let Some((seq, body)) = import.poll() {
+            let chunk = Chunk::parse(&body).map_err(|error| error.to_string())?;
+            if matches!(chunk.part, Part::Whole | Part::Last) {
+                imported.extend(chunk.transactions.iter().map(|piece| piece.gtid));
+            }
+            import.committed(seq);
+        }
+    }
+    import.end(true).map_err(|error| error.to_string())?;
+    if !missing
+        .iter()
+        .map(|stored| &stored.recipe.gtid)
+        .eq(&imported)
+    {
+        return Err(format!(
+            "the import has {imported:?}, not {}",
+            gtids(missing)
+        ));
+    }
+    Ok(())
 }
 
 fn check_time_search(us: u64, history: &OneHistory) -> Result<(), String> {

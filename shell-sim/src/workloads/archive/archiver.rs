@@ -11,7 +11,10 @@ use kingbus_node::io::{AdminEffect, AdminInput, Effect, Input};
 use super::plans::{NextSteps, NodeArchiver, Step, Task};
 use super::store::{ArchiverError, FOREIGN_FILE, Request, Store};
 use crate::engine::{Channel, Env, PerNode, ProcessId, Workload};
-use crate::oracles::{Verdict, archive_is_own, histories_stay_apart};
+use crate::models::bucket::Bucket;
+use crate::oracles::{
+    Verdict, archive_is_own, expiry_is_in_order, histories_stay_apart, position_is_archived,
+};
 
 #[derive(Default)]
 pub struct Archivers {
@@ -26,7 +29,7 @@ impl Workload for Archivers {
     fn on_status(&mut self, env: &mut Env<'_>, node: usize, status: &Status) -> Verdict {
         self.nodes[node].log = Some(LogState::from(status));
         for task in [Task::Rounds, Task::Verification] {
-            if self.nodes[node].wake(task, env.settings.archiver_ms, env.clock_ms(node)) {
+            if self.nodes[node].wake(task, env, env.clock_ms(node)) {
                 step_after(env, env.process(node), task, 1);
             }
         }
@@ -64,12 +67,15 @@ impl Archivers {
         {
             Step::AwaitStatus => {}
             Step::SetPosition(scn, entry) => {
-                let change = ConsumerChange::Is(Consumer {
+                let position = Consumer {
                     name: ARCHIVE.to_owned(),
                     scn,
                     entry,
                     reported_unix_s: env.wall_clock_s(node),
-                });
+                };
+                let first = env.oracles.purges.first(node);
+                position_is_archived(node, &position, first, bucket(env), &env.oracles.history)?;
+                let change = ConsumerChange::Is(position);
                 ask_node(env, node, task, |token| AdminInput::Consume {
                     token,
                     change,
@@ -93,6 +99,14 @@ impl Archivers {
                     Request::PutData(..) | Request::PutManifest { .. } | Request::Delete(_)
                 ) {
                     archive_is_own(node, is_foreign)?;
+                }
+                if let Request::Delete(name) = &request {
+                    expiry_is_in_order(
+                        node,
+                        name,
+                        &own.tasks[task as usize].contents,
+                        bucket(env),
+                    )?;
                 }
                 ask_store(env, node, task, request, own.unreadable.clone());
             }
@@ -132,6 +146,10 @@ impl Archivers {
             });
         }
     }
+}
+
+fn bucket<'a>(env: &'a Env<'_>) -> &'a Bucket {
+    &env.workload::<Store>().expect("it is enabled").bucket
 }
 
 fn step_after(env: &mut Env<'_>, process: ProcessId, task: Task, us: u64) {

@@ -6,14 +6,31 @@ mod readers;
 mod repair_copies;
 mod store;
 
+use kingbus_node::config::REQUEST_MS_MAX;
+
 pub use self::archiver::Archivers;
 use super::Registration;
 use crate::engine::Env;
 use crate::engine::probe::Rate;
 use crate::rng::Rng;
-use crate::schedule::{Fault, FaultSyntax, Schedule, What, syntax};
+use crate::schedule::{Fault, FaultSyntax, Schedule, Setting, What, syntax};
+
+/// The duration of a hang. It outlasts an election, and in some seeds a purge's wait for the verification.
+const HANG_MS: Setting = Setting {
+    name: "archive_hang_ms",
+    default: 2_500,
+    max: 60_000,
+};
+/// An idle leader lists the store at this interval until the faults end. In the shell, a round or a purge
+/// usually comes first.
+const LISTING_MS: Setting = Setting {
+    name: "archive_listing_ms",
+    default: 2_000,
+    max: 600_000,
+};
 
 pub const WORKLOAD: Registration = Registration {
+    settings: &[HANG_MS, LISTING_MS],
     faults: Some(FaultSyntax::of::<ArchiveFault>().enabled_by("archiver_ms")),
     probes: &[
         ("archive_diverged", Rate::Expected),
@@ -52,6 +69,13 @@ fn extend(schedule: &mut Schedule, rng: &mut Rng) {
         schedule
             .faults
             .push(Fault::new(0, rng.range(3_000, 7_000), what));
+    }
+    let settings = &mut schedule.settings;
+    if settings.archiver_ms > 0 && rng.chance(300_000) {
+        HANG_MS.set(settings, REQUEST_MS_MAX * 8 / 10);
+    }
+    if settings.archiver_ms > 0 && rng.chance(300_000) {
+        LISTING_MS.set(settings, LISTING_MS.max);
     }
 }
 

@@ -12,14 +12,12 @@ use kingbus_binlog::gtid::GtidSet;
 use kingbus_binlog::scn::Scn;
 use kingbus_node::io::{AdminInput, ListedFile};
 
+use super::LISTING_MS;
 use super::store::{ArchiverError, Request, Response};
 use crate::engine::Env;
 use crate::models::bucket::{Body, OBJECT_BYTES};
 use crate::rng::Rng;
 use crate::schedule::CLUSTER;
-
-/// An idle leader lists the store at this interval.
-const LISTING_MS: u64 = 2_000;
 
 /// The two tasks of a node's archiver, which run concurrently.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,7 +70,12 @@ pub(super) type NextSteps = Result<Vec<Step>, ArchiverError>;
 
 impl NodeArchiver {
     /// Starts or continues a task after a new status. Returns whether its first step is due now.
-    pub(super) fn wake(&mut self, task: Task, interval_ms: u64, now_ms: u64) -> bool {
+    pub(super) fn wake(&mut self, task: Task, env: &Env<'_>, now_ms: u64) -> bool {
+        let listing_ms = if env.timeline.is_healed() {
+            LISTING_MS.default
+        } else {
+            LISTING_MS.get(env.settings)
+        };
         let listings = [
             Step::Store(Request::List),
             Step::ListFiles(Index(0)),
@@ -89,13 +92,13 @@ impl NodeArchiver {
                     log.clone(),
                     self.seen.as_deref(),
                     false,
-                    interval_ms,
+                    env.settings.archiver_ms,
                     now_ms,
                 );
                 if let Some(round) = &self.round {
                     steps.extend(round.initial_pin().map(|at| Step::SetPosition(Scn(0), at)));
                     steps.extend(listings.into_iter().chain([Step::Plan(Self::plan_uploads)]));
-                } else if log.is_leader && self.listed_ms + LISTING_MS <= now_ms {
+                } else if log.is_leader && self.listed_ms + listing_ms <= now_ms {
                     self.listed_ms = now_ms;
                     steps.push_back(Step::Store(Request::List));
                 }

@@ -15,7 +15,7 @@ use crate::models::bucket::Bucket;
 use crate::models::protocol::read_len;
 use crate::oracles::{
     ConsumerProgress, OneHistory, ReplicaProgress, ReplicaStream, Verdict, Violation,
-    check_replay_end, extracts_are_exact, replay_failed,
+    check_lookups, check_replay_end, extracts_are_exact, replay_failed,
 };
 use crate::rng::Rng;
 use crate::schedule::CLUSTER;
@@ -53,6 +53,7 @@ pub(super) fn read_archive(env: &mut Env<'_>, bucket: &Bucket, status: &Status) 
     let (mut reader, request) = Reader::new(next, history, rng);
     let inventory = readable_files(bucket, rng);
     let oldest = RetainedStart::from(status);
+    check_lookups(next, &inventory, &oldest, history)?;
     let replay = Replay::new(request, 1, &oldest);
     let mut replay = replay.ok_or_else(|| replay_failed("the archive is not used".to_owned()))?;
     loop {

@@ -10,19 +10,21 @@ use kingbus_base::types::Index;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_node::io::{AdminEffect, Effect};
 
-use super::ArchiveFault;
 use super::readers::read_archive;
+use super::{ArchiveFault, HANG_MS};
 use crate::engine::{Env, Workload};
 use crate::models::bucket::{Body, Bucket, OBJECT_BYTES};
 use crate::models::source::events::FIRST_SECOND;
 use crate::models::source::loaded;
-use crate::oracles::{Verdict, Violation, delete_is_allowed, manifest_is_true, purged_is_archived};
+use crate::oracles::{
+    Verdict, Violation, delete_is_allowed, manifest_is_true, part_was_superseded,
+    purged_is_archived, recoverable_is_true,
+};
 use crate::rng::Rng;
 use crate::schedule::{Fault, What};
 
-/// The maximum time between two requests, and the duration of a hang, which outlasts an election.
+/// The maximum time between two requests.
 const LATENCY_US_MAX: u64 = 5_000;
-const HANG_US: u64 = 2_500_000;
 /// An object is harmed this many times as often, per status poll, as a request fails.
 const HARM_FACTOR: u64 = 10;
 pub(super) const FOREIGN_FILE: &str = "binlog.900000";
@@ -206,7 +208,11 @@ impl Store {
         env.probes
             .hit_if(matches!(request, Request::List), "archive_listed");
         let reply = match request {
-            Request::List => Ok(Response::Listed(Arc::new(self.bucket.list(unreadable)))),
+            Request::List => {
+                let listed = self.bucket.list(unreadable);
+                recoverable_is_true(node, &listed, &self.bucket, &env.oracles.history)?;
+                Ok(Response::Listed(Arc::new(listed)))
+            }
             Request::PutData(name, body) => {
                 let is_garbled = self.fails(env, "archive_upload_garbled");
                 if !self.bucket.is_sound(&name) {
@@ -267,7 +273,7 @@ impl Store {
 
     pub(super) fn latency_us(&mut self, env: &mut Env<'_>) -> u64 {
         if self.fails(env, "archive_hangs") {
-            HANG_US
+            HANG_MS.get(env.settings) * 1_000
         } else {
             self.rng.below(LATENCY_US_MAX)
         }
@@ -287,7 +293,12 @@ impl Store {
         env.probes
             .hit_if(!expired.is_empty(), "archive_file_expired");
         bucket.expired.union(&expired);
+        // A store that fails may have lost the newer copy since the node listed it.
+        let restorable = (env.settings.archive_fault_ppm == 0).then(|| bucket.restorable());
         bucket.objects.remove(name);
+        if let Some(restorable) = restorable {
+            part_was_superseded(node, name, &restorable, bucket)?;
+        }
         Ok(())
     }
 
