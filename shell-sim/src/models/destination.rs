@@ -1,9 +1,9 @@
 //! Models a sink's consumer as docs/guides/sinks.md describes it: it upserts and deletes rows, sweeps at
 //! markers, and discards a request with a lower sequence than it has seen. It ignores DDL.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use kingbus_sink::Record;
+use kingbus_sink::{Record, RecordKind};
 use serde_json::Value;
 
 #[derive(Default)]
@@ -12,6 +12,13 @@ pub struct Destination {
     pub rows: BTreeMap<(String, i64), CopiedRow>,
     /// The highest transaction number in any record.
     pub newest: u64,
+    /// The transaction number, table and key of each change that it has applied or rejected.
+    pub changes: BTreeSet<(u64, String, i64)>,
+    /// The rows of which it has rejected a record.
+    pub rejected: BTreeSet<(String, i64)>,
+    /// The generations of the start markers and of the end markers that it has applied.
+    pub starts: BTreeSet<u64>,
+    pub ends: BTreeSet<u64>,
     sequence: (u64, u64),
     generation: u64,
 }
@@ -42,8 +49,14 @@ impl Destination {
             .or(value["source"]["table"].as_str());
         let marker = value["generation"].as_u64().unwrap_or(0);
         match value["op"].as_str().or(value["type"].as_str()) {
-            Some("snapshot-start") => self.generation = self.generation.max(marker),
-            Some("snapshot-end") => return self.sweep(table, marker, number),
+            Some("snapshot-start") => {
+                self.starts.insert(marker);
+                self.generation = self.generation.max(marker);
+            }
+            Some("snapshot-end") => {
+                self.ends.insert(marker);
+                return self.sweep(table, marker, number);
+            }
             _ => {
                 for (image, new) in [("before", &Value::Null), ("after", &value["after"])] {
                     if let Some((table, id)) = table.zip(value[image]["id"].as_i64()) {
@@ -53,11 +66,27 @@ impl Destination {
                             generation: self.generation,
                         };
                         self.rows.insert((table.to_owned(), id), row);
+                        if record.kind != RecordKind::Read {
+                            self.changes.insert((number, table.to_owned(), id));
+                        }
                     }
                 }
             }
         }
         0
+    }
+
+    pub fn reject(&mut self, record: &Record) {
+        let table = &record.route.table.1;
+        let key: Value = serde_json::from_slice(&record.key).unwrap_or_default();
+        let value: Value = serde_json::from_slice(&record.value).unwrap_or_default();
+        for image in [&key, &value["before"], &value["after"]] {
+            if let Some(id) = image["id"].as_i64() {
+                self.rejected.insert((table.clone(), id));
+                self.changes
+                    .insert((record.scn.number(), table.clone(), id));
+            }
+        }
     }
 
     fn sweep(&mut self, only: Option<&str>, generation: u64, number: u64) -> usize {

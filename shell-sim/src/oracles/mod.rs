@@ -105,6 +105,8 @@ pub use self::readers::pass_through_is_current::{check_answer_is_current, check_
 pub use self::readers::positions_match_the_source::{
     dump_is_true, files_are_true, found_by_time_is_true, found_is_true, place_is_refused,
 };
+pub use self::readers::snapshot_rows_are_current::snapshot_rows_are_current;
+pub use self::readers::stale_marks_are_true::MarkCheck;
 pub use self::retention::only_eligible_binlog_is_purged::{PurgeRequests, is_beyond_limits};
 pub use self::retention::pinned_binlog_stays::{Pin, pinned_binlog_stays};
 pub use self::retention::purged_is_a_function_of_the_log::Purges;

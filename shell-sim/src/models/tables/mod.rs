@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use kingbus_api::sink_tables::StaleReason;
 use kingbus_schema::{History, Statement};
 
 pub use self::binlog::Rewriter;
@@ -101,6 +102,50 @@ impl Tables {
         &self.states[(number - self.origin) as usize]
     }
 
+    /// Returns the tables and keys of a transaction's row events.
+    pub fn written(&self, number: u64) -> impl Iterator<Item = (&'static str, i32)> {
+        let keys = self.logged(number).iter().flat_map(|logged| match logged {
+            Logged::Row {
+                table,
+                before,
+                after,
+                ..
+            } => [before, after].map(|image| Some((*table, *image.first()?))),
+            Logged::Ddl(_) | Logged::Query(_) | Logged::Incident => [None, None],
+        });
+        keys.flatten()
+    }
+
+    /// Returns why a transaction's row events may not tell what it has done to a table.
+    pub fn stale_reason(&self, number: u64, name: &str) -> Option<StaleReason> {
+        let is_written = || self.written(number).any(|(table, _)| table == name);
+        match self.logged(number) {
+            [Logged::Incident] => Some(StaleReason::Skipped),
+            [Logged::Query(_)] => Some(StaleReason::Statement),
+            [Logged::Query(_), ..] if is_written() => Some(StaleReason::Rollback),
+            [
+                Logged::Row {
+                    table: "parent",
+                    after,
+                    ..
+                },
+            ] if after.is_empty() && name == "child" => Some(StaleReason::Cascade),
+            [Logged::Row { after, .. }] if after.len() == 1 && is_written() => {
+                Some(StaleReason::PartialImage)
+            }
+            [Logged::Ddl(text)] if text.split(' ').any(|word| word == name) => {
+                match Vec::from_iter(text.split(' '))[..] {
+                    ["TRUNCATE", ..] => Some(StaleReason::Truncated),
+                    ["DROP", ..] => Some(StaleReason::Dropped),
+                    ["RENAME", ..] => Some(StaleReason::Renamed),
+                    ["ALTER", _, _, "ADD" | "DROP", ..] => Some(StaleReason::Altered),
+                    _ => None,
+                }
+            }
+            _ => None,
+        }
+    }
+
     /// Whether a table has taken part in a swap up to this transaction.
     pub fn has_swapped(&self, name: &str, number: u64) -> bool {
         NAMES[..2].contains(&name) && self.first_swap.is_some_and(|first| first <= number)
@@ -108,6 +153,13 @@ impl Tables {
 
     pub fn history(&self) -> Arc<History> {
         self.history.clone()
+    }
+
+    fn logged(&self, number: u64) -> &[Logged] {
+        let index = number.checked_sub(self.origin + 1);
+        index
+            .and_then(|index| self.transactions.get(index as usize))
+            .map_or(&[], Vec::as_slice)
     }
 
     /// Inserts, updates or deletes a few rows, or changes their keys.

@@ -40,7 +40,7 @@ pub struct OperatorSettings {
     pub limits: Option<Limits>,
     /// Whether the stream has a quota. The simulator sets only quotas that are used up.
     pub is_over_quota: bool,
-    placement_version: u64,
+    pub placement_version: u64,
     pub intents: Intents,
     definition: Option<SourceDefinition>,
     policy: Policy,
@@ -183,6 +183,25 @@ impl Commands {
         wrong(format!(
             "{set:?} is set, but node {} reports {said:?}, {:?}",
             status.node, status.consumers
+        ))
+    }
+
+    /// Checks the sinks in the catalog of a node that has applied the entries before `next`, unless it lags.
+    pub fn check_sinks(&self, catalog: &Catalog, next: Index) -> Result<(), Violation> {
+        let lags = self.all.last().is_some_and(|(entry, ..)| *entry >= next);
+        let expected = &self.sinks.cdc;
+        let found = &catalog.cdc;
+        // The model does not know the SCN in the mark for skipped GTIDs.
+        let has_deliveries = !self.skipped.is_empty() || found.deliveries == expected.deliveries;
+        if lags
+            || has_deliveries
+                && found.sinks == expected.sinks
+                && found.consumers == expected.consumers
+        {
+            return Ok(());
+        }
+        wrong(format!(
+            "the log has {expected:?}, but a node has {found:?}"
         ))
     }
 

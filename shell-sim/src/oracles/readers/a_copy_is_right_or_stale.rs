@@ -1,5 +1,6 @@
 //! Promise 10: checks at every stored position of a sink that its consumer has the source's rows of each
-//! table that kingbus reports as live.
+//! table that kingbus reports as live. Any other table must still get its changes, and keep the rows that
+//! they have written.
 //!
 //! Delivery runs ahead of the stored position, and a reset moves that back. A row may therefore also have a
 //! later state, up to the furthest that the sink has come. Once the sink is idle, the comparison is exact.
@@ -7,27 +8,39 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kingbus_api::sink_tables::{TableSet, TableState};
-use kingbus_log::state::cdc::SinkUpdate;
+use kingbus_base::types::Index;
+use kingbus_log::state::cdc::{SinkChange, SinkUpdate};
 use kingbus_log::state::delivery::DeliveryChange;
 use kingbus_log::state::stale_tables::Sweep;
+use kingbus_schema::Selection;
 use kingbus_sink::worker::Assignment;
 use kingbus_sink::{Config, tables};
 use serde_json::Value;
 
 use crate::models::destination::Destination;
 use crate::models::tables::{COLUMNS, KEYS, NAMES, Tables};
-use crate::oracles::Violation;
+use crate::oracles::{Verdict, Violation};
 
 #[derive(Default)]
 pub struct CopyCheck {
     furthest: u64,
+    /// The selection, and the entry of the last reset.
+    scope: (Selection, Index),
+    /// All transactions after this one are sent with that scope. `None` until the next claim, because the
+    /// previous epoch may still be sending.
+    scope_since: Option<u64>,
+    /// The changes up to this transaction are known to have arrived.
+    delivered: u64,
     /// The tables whose difference the operator has accepted, with the reads that have started since.
     acknowledged: BTreeMap<&'static str, BTreeSet<TableSet>>,
 }
 
 impl CopyCheck {
     /// Takes note of an update that has taken effect.
-    pub fn updated(&mut self, update: &SinkUpdate) {
+    pub fn updated(&mut self, update: &SinkUpdate, last_number: u64) {
+        if let Some(SinkChange::Claim { .. }) = update.change {
+            self.scope_since.get_or_insert(last_number);
+        }
         for change in &update.delivery {
             for name in NAMES {
                 let table = TableSet::Table(("d".to_owned(), name.to_owned()));
@@ -57,7 +70,53 @@ impl CopyCheck {
         }
     }
 
-    /// Returns the number of tables that it has compared.
+    /// Checks a position that is stored in the Raft log or in Kafka: the destination has all earlier changes.
+    pub fn check_position(
+        &mut self,
+        position: u64,
+        source: &Tables,
+        copy: &Destination,
+    ) -> Verdict {
+        let Some(since) = self.scope_since else {
+            return Ok(());
+        };
+        for number in since.max(self.delivered) + 1..=position {
+            for (name, id) in source.written(number) {
+                if self.scope.0.wants("d", name)
+                    && !copy.changes.contains(&(number, name.to_owned(), id.into()))
+                {
+                    let text = format!(
+                        "position {position} passes the undelivered row {id} of d.{name} in {number}"
+                    );
+                    return Err(Violation::new("a_copy_is_right_or_stale", text));
+                }
+            }
+            self.delivered = number;
+        }
+        Ok(())
+    }
+
+    /// Returns the keys that have been written since the table's last change without complete row events.
+    fn rewritten_keys(
+        &self,
+        name: &str,
+        position: u64,
+        source: &Tables,
+        copy: &Destination,
+    ) -> BTreeSet<i32> {
+        (self.scope_since.unwrap_or(self.furthest) + 1..=self.furthest)
+            .rev()
+            .take_while(|number| source.stale_reason(*number, name).is_none())
+            .filter(|number| *number <= position)
+            .flat_map(|number| source.written(number))
+            .filter(|&(table, id)| {
+                table == name && !copy.rejected.contains(&(name.to_owned(), id.into()))
+            })
+            .map(|(_, id)| id)
+            .collect()
+    }
+
+    /// Returns the number of live tables that it has compared.
     pub fn check(
         &mut self,
         stored: &Assignment,
@@ -68,6 +127,12 @@ impl CopyCheck {
         let number = stored.position.scn.number();
         self.furthest = self.furthest.max(number).max(copy.newest);
         let selection = stored.selection(config);
+        let scope = (selection.clone(), stored.sink.reset);
+        if self.scope != scope {
+            self.scope = scope;
+            self.scope_since = None;
+        }
+        self.check_position(number, source, copy)?;
         let states = tables::list(stored, NAMES.map(|name| ("d".to_owned(), name.to_owned())));
         let is_live = |name: &str| {
             states.iter().any(|listed| {
@@ -77,7 +142,12 @@ impl CopyCheck {
         let live = Vec::from_iter(NAMES.into_iter().filter(|name| {
             selection.wants("d", name) && is_live(name) && !self.acknowledged.contains_key(name)
         }));
-        for &name in &live {
+        for name in NAMES.into_iter().filter(|name| selection.wants("d", name)) {
+            let (state, keys) = if live.contains(&name) {
+                ("live", (0..KEYS as i32).collect())
+            } else {
+                ("not live", self.rewritten_keys(name, number, source, copy))
+            };
             let expected = |id: i32, number| {
                 // Once the two have been swapped, the rules of each apply to both.
                 let has_rules_of = |other: &str| other == name || source.has_swapped(name, number);
@@ -101,14 +171,14 @@ impl CopyCheck {
                         .collect()
                 })
             };
-            for id in 0..KEYS as i32 {
+            for id in keys {
                 let row = copy.rows.get(&(name.to_owned(), id.into()));
                 let value = row.map_or(&Value::Null, |row| &row.value);
                 let is_ahead = row.is_some_and(|row| row.number > number);
                 if !is_ahead && (number..=self.furthest).all(|later| expected(id, later) != *value)
                 {
                     let text = format!(
-                        "d.{name} is live at {number}, where row {id} is {}, but the copy has {row:?}",
+                        "d.{name} is {state} at {number}, where row {id} is {}, but the copy has {row:?}",
                         expected(id, number)
                     );
                     return Err(Violation::new("a_copy_is_right_or_stale", text));

@@ -19,6 +19,9 @@ pub struct OrderCheck {
     may_open_ms: u64,
     /// When the last accepted renewal was proposed, unless the worker has opened or fenced since.
     renewed_ms: Option<u64>,
+    is_sending_unfenced: bool,
+    /// When the worker gave up such a request, unless it has proposed a rewind since.
+    abandoned_ms: Option<u64>,
     violation: Option<&'static str>,
 }
 
@@ -31,6 +34,7 @@ impl OrderCheck {
     pub fn input(&mut self, input: &Input, now_ms: u64) {
         match input {
             Input::Observed(Some(observed)) => self.is_held = observed.sink.holder.is_some(),
+            Input::Sent(_) | Input::Disconnected(_) => self.is_sending_unfenced = false,
             Input::Fenced(Ok(_)) => {
                 self.renewed_ms = None;
                 self.outstanding = None;
@@ -55,6 +59,13 @@ impl OrderCheck {
         let CdcChange::UpdateSink(_, update) = change else {
             return;
         };
+        if let Some(ms) = self.abandoned_ms.take() {
+            self.require(
+                matches!(update.change, Some(SinkChange::Rewind { .. }))
+                    && now_ms >= ms + TRANSIT_MS_MAX,
+                "it does not wait for an abandoned request and then rewind",
+            );
+        }
         self.outstanding = match update.change {
             Some(SinkChange::Claim { .. }) => Some(Proposal::Claim {
                 was_held: self.is_held,
@@ -78,7 +89,13 @@ impl OrderCheck {
         );
     }
 
-    pub fn sends(&mut self, now_ms: u64) {
+    pub fn closes(&mut self, now_ms: u64) {
+        self.abandoned_ms = self.is_sending_unfenced.then_some(now_ms);
+        self.is_sending_unfenced = false;
+    }
+
+    pub fn sends(&mut self, is_fenced: bool, now_ms: u64) {
+        self.is_sending_unfenced = !is_fenced;
         let has_lease = self.renewed_ms.is_some_and(|ms| now_ms < ms + LEASE_MS);
         self.require(
             has_lease,

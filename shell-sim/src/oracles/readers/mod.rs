@@ -17,3 +17,5 @@ pub(crate) mod one_dump_per_replica;
 pub(crate) mod only_what_is_committed_is_served;
 pub(crate) mod pass_through_is_current;
 pub(crate) mod positions_match_the_source;
+pub(crate) mod snapshot_rows_are_current;
+pub(crate) mod stale_marks_are_true;

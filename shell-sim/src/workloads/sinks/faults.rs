@@ -5,6 +5,7 @@ use kingbus_sink::{Batch, Failure, LEASE_MS, Outcome};
 use super::{CHANGES_PPM, IRREGULAR_PPM, SINK, TIMEOUT_MS};
 use crate::models::query_server::QueryServer;
 use crate::rng::Rng;
+use crate::schedule::generate::profiles::leader_change;
 use crate::schedule::{Fault, Hardware, Schedule, Target, What, syntax};
 
 const SCHEDULES_PPM: u64 = 150_000;
@@ -173,5 +174,23 @@ pub(super) fn extend(schedule: &mut Schedule, rng: &mut Rng) {
     }
     if rng.chance(500_000) {
         TIMEOUT_MS.set(settings, 2 * LEASE_MS);
+    }
+    if SINK.get(settings) > 2 && rng.chance(800_000) {
+        leave_commit_in_doubt(schedule, rng);
+    }
+}
+
+/// Loses the reply to the next commit. Half of the time, another leader has to find out its result.
+fn leave_commit_in_doubt(schedule: &mut Schedule, rng: &mut Rng) {
+    let faults_ms = schedule.settings.faults_ms;
+    let at_ms = rng.below(faults_ms / 2);
+    schedule.faults.push(Fault {
+        until: Some("sink_commit_in_doubt"),
+        ..Fault::new(at_ms, faults_ms, What::of_workload(SinkFault::LosesReplies))
+    });
+    if schedule.settings.near == 0 && rng.chance(500_000) {
+        schedule
+            .faults
+            .push(leader_change(rng, at_ms).when("sink_commit_in_doubt"));
     }
 }

@@ -11,7 +11,7 @@ use kingbus_base::version::Version;
 use kingbus_log::state::catalog::Command;
 use kingbus_log::state::cdc::{CdcChange, SinkChange};
 use kingbus_log::state::delivery::DeliveryChange;
-use kingbus_node::io::Effect;
+use kingbus_node::io::{AdminEffect, Effect};
 use kingbus_sink::Config;
 use kingbus_sink::worker::Assignment;
 
@@ -26,7 +26,7 @@ use crate::engine::{AppliedEntry, Env, PerNode, Workload};
 use crate::models::destination::Destination;
 use crate::models::query_server::QueryServer;
 use crate::models::tables::Tables;
-use crate::oracles::{CopyCheck, OnceCheck, Verdict, Violation};
+use crate::oracles::{CopyCheck, MarkCheck, OnceCheck, Verdict, Violation};
 use crate::rng::Rng;
 use crate::schedule::{Fault, FaultSyntax, Setting};
 
@@ -84,6 +84,7 @@ pub const WORKLOAD: Registration = Registration {
                 runners: PerNode::default(),
                 operator: Operator::new(env.seed),
                 check: CopyCheck::default(),
+                marks: MarkCheck::default(),
                 once: OnceCheck::default(),
                 kafka: Kafka::default(),
                 rng: Rng::new(env.seed, "sink", 0),
@@ -99,6 +100,7 @@ struct Sinks {
     runners: PerNode<Option<Runner>>,
     operator: Operator,
     check: CopyCheck,
+    marks: MarkCheck,
     once: OnceCheck,
     kafka: Kafka,
     rng: Rng,
@@ -143,6 +145,11 @@ impl Workload for Sinks {
     }
 
     fn on_effect(&mut self, env: &mut Env<'_>, node: usize, effect: &Effect) -> Verdict {
+        if let Effect::Admin(AdminEffect::Catalog { catalog, .. }) = effect {
+            env.oracles
+                .commands
+                .check_sinks(catalog, env.oracles.state.next(node))?;
+        }
         if let Effect::Replica(effect) = effect {
             self.serve(env, node, effect);
         }
@@ -174,7 +181,13 @@ impl Workload for Sinks {
             let is_void = matches!(update.change, Some(SinkChange::Release { .. }))
                 && stored.sink.epoch != entry.row.index;
             if !is_void {
-                self.check.updated(update);
+                self.check.updated(update, last_number(env));
+                self.marks.updated(
+                    update,
+                    &config.settings,
+                    &outside.tables,
+                    &outside.destination,
+                )?;
             }
             env.probes.hit_if(
                 matches!(update.change, Some(SinkChange::Rewind { .. })),
@@ -187,6 +200,7 @@ impl Workload for Sinks {
                 .for_each(|name| env.probes.hit(name));
         }
         env.note(Note::Text(format!("sink: {}", describe(&stored))));
+        self.marks.applied(change, &stored, &config.settings)?;
         self.once.applied(&stored, &config, entry.row.index);
         // The operator would reset the sink, which excuses duplicates.
         if let Some(failure) = stored

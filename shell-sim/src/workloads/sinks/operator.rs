@@ -187,6 +187,10 @@ fn remedy(env: &mut Env<'_>, seen: &Seen<'_>) -> Option<CdcChange> {
         return None;
     }
     if !config.policy.has_markers || config.policy.on_stale != OnStale::Resnapshot {
+        // Safer settings would repair what these have done wrong, before any oracle has seen it.
+        if stored.position.scn.number() < status.scn.number() || stored.jobs().next().is_some() {
+            return None;
+        }
         return Some(configure(
             env,
             seen,

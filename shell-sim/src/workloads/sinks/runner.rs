@@ -15,7 +15,7 @@ use super::{NAME, Sinks, TIMEOUT_MS};
 use crate::engine::trace::Note;
 use crate::engine::{Channel, Env, ProcessId, refusal};
 use crate::models::broker::ProducerEpoch;
-use crate::oracles::OrderCheck;
+use crate::oracles::{OrderCheck, snapshot_rows_are_current};
 
 pub(super) struct Runner {
     worker: Worker,
@@ -90,6 +90,10 @@ impl Sinks {
             }
             let epoch = self.runner(node).epoch;
             self.once.decoded(epoch, &events);
+            let tables = &self.outside.as_ref().expect("there is a sink").tables;
+            if let Err(violation) = snapshot_rows_are_current(&events, tables) {
+                env.defer(|_| Err(violation));
+            }
             input = Input::Events(events);
         }
     }
@@ -130,12 +134,16 @@ impl Sinks {
             Output::Fence => self.fence(env, node),
             Output::Send(batch) => {
                 let runner = self.runner(node);
-                runner.order.sends(env.clock_ms(node));
+                runner.order.sends(batch.is_transaction, env.clock_ms(node));
                 if batch.position_record.is_some()
                     && let Some(stored) =
                         Assignment::of(env.oracles.commands.sinks(), NAME, Version::LAST)
                 {
                     runner.order.sends_exactly_once(runner.epoch, &stored);
+                }
+                let outside = self.outside.as_mut().expect("there is a sink");
+                if let Some(index) = self.outages.rejected(&batch) {
+                    outside.destination.reject(&batch.records[index]);
                 }
                 if batch.is_transaction {
                     self.transact(env, node, batch);
@@ -146,6 +154,7 @@ impl Sinks {
             Output::Close => {
                 let runner = self.runner(node);
                 runner.is_calling = false;
+                runner.order.closes(env.clock_ms(node));
                 runner.feed.take().expect("it was opened").close(env);
                 later(
                     env,

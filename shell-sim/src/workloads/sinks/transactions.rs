@@ -3,6 +3,7 @@
 //! Every request takes effect whenever it arrives, also after its sender has given up or died.
 
 use bytes::Bytes;
+use kingbus_api::stream_position::StreamPosition;
 use kingbus_base::types::Index;
 use kingbus_sink::worker::{FenceError, Input};
 use kingbus_sink::{Batch, Failure};
@@ -119,13 +120,27 @@ impl Sinks {
             epochs_commit_in_order(self.kafka.epoch, epoch)?;
             self.kafka.epoch = epoch;
             self.consume(env, &batch);
-            if batch.position_record.is_some() {
+            if let Some(record) = &batch.position_record {
+                let outside = self.outside.as_ref().expect("there is a sink");
+                self.check.check_position(
+                    position_in(record).scn.number(),
+                    &outside.tables,
+                    &outside.destination,
+                )?;
                 self.once.committed(epoch, &batch.records)?;
                 self.kafka.position_record = batch.position_record;
             }
         }
         Ok(())
     }
+}
+
+fn position_in(record: &[u8]) -> StreamPosition {
+    let record: serde_json::Value = serde_json::from_slice(record).expect("JSON");
+    record["position"]
+        .as_str()
+        .and_then(StreamPosition::of_stream)
+        .expect("a position")
 }
 
 fn failed() -> Input {
