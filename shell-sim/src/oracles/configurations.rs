@@ -72,6 +72,13 @@ impl Configurations {
         std::iter::once(&self.founders).chain(self.changes.values())
     }
 
+    /// Returns each configuration in the log, with its entry.
+    pub(super) fn changes(&self) -> impl Iterator<Item = (Index, &Members)> {
+        self.changes
+            .iter()
+            .map(|(entry, members)| (Index(*entry), members))
+    }
+
     /// Records that a node is about to process an input.
     pub fn step(&mut self, node: usize) {
         self.nodes[node].before = self.nodes[node].now;

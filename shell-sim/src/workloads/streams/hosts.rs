@@ -11,18 +11,16 @@ use kingbus_node::io::{AdminEffect, AdminInput, DiskInput, Effect, Event, Input}
 use super::copies::{create_stream, open_copy};
 use super::operator::StreamOperator;
 use super::recovery::recover_copy;
-use super::{OPEN_FAULT_PPM, ZONES, simulated};
+use super::{BUSY_MS_MAX, OPEN_FAULT_PPM, ZONES, simulated};
 use crate::engine::shell::process;
 use crate::engine::trace::Note;
 use crate::engine::{Channel, Env, Workload, node_id, node_index};
 use crate::models::network::Delivery;
 use crate::oracles::Verdict;
 use crate::oracles::streams::copies_are_kept::Directories;
+use crate::oracles::streams::the_registry_is_true::{check_action, check_file};
 use crate::rng::Rng;
 use crate::schedule::{Fault, Hardware, What};
-
-/// The longest time that opening, closing or deleting a copy takes.
-const BUSY_US_MAX: u64 = 700_000;
 
 pub(super) struct Hosts {
     /// By machine.
@@ -174,17 +172,17 @@ impl Hosts {
                     registry: catalog.registry,
                     members: status.members,
                 },
-            );
-            Ok(())
+            )
         });
         Ok(())
     }
 
-    fn save(&mut self, env: &mut Env<'_>, node: usize, offered: Saved) {
+    fn save(&mut self, env: &mut Env<'_>, node: usize, offered: Saved) -> Verdict {
         let saved = self.process(env, node).host.offer(offered);
         if let Some(saved) = &saved {
             self.registry_files
                 .insert(env.machine_of(node), saved.encode());
+            check_file(saved, &self.saved(env.machine_of(node)))?;
             env.probes.hit("registry_saved");
         }
         env.deliver(
@@ -200,6 +198,7 @@ impl Hosts {
                 this.round(env, node)
             },
         );
+        Ok(())
     }
 
     fn round(&mut self, env: &mut Env<'_>, node: usize) -> Verdict {
@@ -229,6 +228,11 @@ impl Hosts {
         let actions = process
             .host
             .round(&now, std::mem::take(&mut process.reports));
+        let registry = process.host.view().registry();
+        let cluster_version = now.default.as_ref().map(|status| status.cluster_version);
+        for action in &actions {
+            check_action(action, registry, cluster_version, |id| simulated(env, id))?;
+        }
         // Each action is an event, so that the process can crash between any two.
         for (mut us, action) in (1..).zip(actions) {
             let mut channel = Channel::Local;
@@ -242,7 +246,12 @@ impl Hosts {
                 env.probes
                     .hit_if(matches!(action, Action::Delete(_)), "copy_deletion_begun");
                 self.process(env, node).busy.insert(copy.clone());
-                us += BUSY_US_MAX >> self.rng.below(12);
+                let busy_ms = if env.timeline.is_healed() {
+                    BUSY_MS_MAX.default
+                } else {
+                    BUSY_MS_MAX.get(env.settings)
+                };
+                us += (busy_ms * 1_000) >> self.rng.below(12);
                 channel = Channel::Read;
             }
             env.deliver(

@@ -49,8 +49,16 @@ const LOST_REGISTRY: Setting = Setting {
     max: 1,
 };
 
+/// The longest time that opening, closing or deleting a copy takes until the faults end. The shell has no
+/// limit, so in some seeds it outlasts a host's retries and its wait for a founder.
+const BUSY_MS_MAX: Setting = Setting {
+    name: "copy_busy_ms_max",
+    default: 700,
+    max: 12_000,
+};
+
 pub const WORKLOAD: Registration = Registration {
-    settings: &[STREAMS, ZONES, OPEN_FAULT_PPM, LOST_REGISTRY],
+    settings: &[STREAMS, ZONES, OPEN_FAULT_PPM, LOST_REGISTRY, BUSY_MS_MAX],
     faults: Some(FaultSyntax::of::<StreamFault>().enabled_by(STREAMS.name)),
     probes: &[
         ("copy_closed", Rate::Step),
@@ -79,6 +87,9 @@ pub const WORKLOAD: Registration = Registration {
     extend: Some(|schedule, rng| {
         lost_registry::extend(schedule, rng);
         recovery::extend(schedule, rng);
+        if OPEN_FAULT_PPM.get(&schedule.settings) > 0 && rng.chance(500_000) {
+            BUSY_MS_MAX.set(&mut schedule.settings, BUSY_MS_MAX.max);
+        }
     }),
     ..Registration::new(start)
 };

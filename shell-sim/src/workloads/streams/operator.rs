@@ -18,6 +18,7 @@ use crate::engine::{AppliedEntry, Env, Workload, may_lose_data, node_id, node_in
 use crate::models::operator::server;
 use crate::oracles::Verdict;
 use crate::oracles::streams::streams_follow_requests::{StreamRequests, check_founded};
+use crate::oracles::streams::the_registry_is_true::check_applied;
 use crate::rng::Rng;
 use crate::schedule::{Hardware, What};
 
@@ -97,6 +98,7 @@ impl Workload for StreamOperator {
         }
         let is_progress = matches!(change, StreamChange::Progress { .. });
         if let Some(stream) = simulated(env, *id) {
+            check_applied(change, &self.registry, stream)?;
             if is_progress {
                 if has_initial_source(env) {
                     check_founded(stream)?;
