@@ -147,9 +147,14 @@ impl Record {
     fn new(reconciler: &Reconciler, view: &View<'_>, operation: &Operation, leads: bool) -> Record {
         let problem = reconciler.chooser(view).problem();
         let led_start = leads && reconciler.watched() > 0;
-        let is_named = reconciler.request.as_ref().is_some_and(|request| {
-            request.operation == Some(operation.id) && request.switchover.to.is_some()
-        });
+        let request = reconciler
+            .request
+            .as_ref()
+            .filter(|request| request.operation == Some(operation.id));
+        let is_named = request.is_some_and(|request| request.switchover.to.is_some());
+        // An automatic switchover only follows a promotion by somebody else.
+        let is_requested =
+            request.is_some() || operation.cause == Cause::Switchover && operation.promotes;
         let choice = if !led_start {
             "made by an earlier leader".to_owned()
         } else if is_named {
@@ -162,7 +167,11 @@ impl Record {
         let cause = if reconciler.topology(view).is_source_replaced() {
             "the source was emptied or replaced by another server"
         } else {
-            cause_text(operation, problem.map(|(problem, _)| problem))
+            cause_text(
+                operation.cause,
+                is_requested,
+                problem.map(|(problem, _)| problem),
+            )
         };
         Record {
             id: operation.id,
@@ -249,16 +258,20 @@ impl Loss {
     }
 }
 
-fn cause_text(operation: &Operation, problem: Option<Problem>) -> &'static str {
-    match (problem, operation.cause) {
-        (Some(Problem::Unreachable), _) => "the source was unreachable",
-        (Some(Problem::Stalled), _) => "the source could not write its binlog",
-        (Some(Problem::Refused), _) => "the source had lost transactions",
-        (Some(Problem::Demoted), _) => "the source was read-only or had left its group",
-        (None, Cause::Switchover) if operation.promotes => "an operator's request",
-        (None, Cause::Switchover) => "a change of the writable server",
-        (None, Cause::Unreachable) => "the source was unavailable",
-        (None, Cause::Unusable) => "the source was unusable",
+/// `problem` is seen after the start, so it can only refine the stored cause: a read-only source, for example,
+/// may be the result of the operation's own fence.
+fn cause_text(cause: Cause, is_requested: bool, problem: Option<Problem>) -> &'static str {
+    match (cause, problem) {
+        (Cause::Switchover, _) if is_requested => "an operator's request",
+        (Cause::Switchover, Some(Problem::Demoted)) => {
+            "the source was read-only or had left its group"
+        }
+        (Cause::Switchover, _) => "a change of the writable server",
+        (Cause::Unreachable, Some(Problem::Unreachable)) => "the source was unreachable",
+        (Cause::Unreachable, Some(Problem::Stalled)) => "the source could not write its binlog",
+        (Cause::Unreachable, _) => "the source was unavailable",
+        (Cause::Unusable, Some(Problem::Refused)) => "the source had lost transactions",
+        (Cause::Unusable, _) => "the source was unusable",
     }
 }
 
@@ -303,4 +316,29 @@ fn describe(topology: Topology<'_>, server: &Server) -> Option<String> {
         "{server} ({}, priority {priority}, {progress})",
         seen.version
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn read_only_source_is_blamed_only_for_a_switchover_that_nobody_requested() {
+        let cases = [
+            (Cause::Switchover, true, "an operator's request"),
+            (
+                Cause::Switchover,
+                false,
+                "the source was read-only or had left its group",
+            ),
+            (Cause::Unreachable, false, "the source was unavailable"),
+            (Cause::Unusable, false, "the source was unusable"),
+        ];
+        for (cause, is_requested, text) in cases {
+            assert_eq!(
+                cause_text(cause, is_requested, Some(Problem::Demoted)),
+                text
+            );
+        }
+    }
 }
