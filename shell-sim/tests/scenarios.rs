@@ -29,10 +29,13 @@ fn every_scenario_holds() {
     let mut failed = Vec::new();
     for file in files {
         let text = fs::read_to_string(&file).expect("a scenario");
-        let schedule = Schedule::parse(&text).unwrap_or_else(|e| panic!("{}: {e}", file.display()));
+        let mut schedule =
+            Schedule::parse(&text).unwrap_or_else(|e| panic!("{}: {e}", file.display()));
         let expects = !schedule.expect.is_empty() || !schedule.never.is_empty();
         let says = !schedule.title.is_empty() && expects;
         assert!(says, "{} has no title or expects nothing", file.display());
+        let triggers = schedule.faults.iter().filter_map(|fault| fault.when);
+        schedule.expect.extend(triggers.map(str::to_owned));
         if let Some(failure) = run(&schedule, None, Print::Nothing).failure {
             failed.push(format!(
                 "{}: {:?}: {}",

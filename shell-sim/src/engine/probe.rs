@@ -274,6 +274,7 @@ const RARER: &[&str] = &[
     "recovered_inside_a_change",
     "replaced_entry_came_back",
     "replica_refused_for_more_than_the_source_has",
+    "replica_rotated_back",
     "replica_told_of_a_loss",
     "spare_used_without_a_query",
 ];

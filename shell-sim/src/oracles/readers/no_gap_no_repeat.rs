@@ -71,6 +71,8 @@ pub struct ReplicaStream {
     resumes_at: Option<Coordinate>,
     /// The position of a replica without auto-positioning, which adds up event lengths.
     counted: Option<u64>,
+    /// Whether a file has continued after its end was sent.
+    pub was_rotated_back: bool,
 }
 
 impl ReplicaStream {
@@ -218,6 +220,7 @@ impl ReplicaStream {
                         "a ROTATE to {file}:{position}, and not to {requested:?}"
                     ));
                 }
+                self.was_rotated_back |= self.next.is_some() && self.file.as_ref() == Some(&file);
                 if self.file.replace(file) != self.file {
                     self.position = requested.unwrap_or(0);
                 }

@@ -172,6 +172,8 @@ impl Replicas {
             oracle,
             text: format!("replica {} at node {}: {text}", replica + 1, conn.node + 1),
         })?;
+        env.probes
+            .hit_if(conn.stream.was_rotated_back, "replica_rotated_back");
         let inside = conn.stream.inside();
         let node = conn.node;
         for transaction in got {
