@@ -173,6 +173,44 @@ fn slow_advice_gets_kingbus_past_mariadbs_thread_pool() {
     wait_committed(stage.during_restart(|_| clients.map(|conn| send(conn, INSERT)).into()));
 }
 
+#[test]
+fn slow_advice_moves_a_candidate_to_its_extra_port() {
+    let stage = Stage::start(MARIADB, 1, &[]);
+    stage.source.run(&[&stage.advice().expect("a GRANT")]);
+    let extra_port = ports::free();
+    let flags = [
+        "--thread-handling=pool-of-threads",
+        "--extra-max-connections=50",
+        &format!("--extra-port={extra_port}"),
+        "--read-only",
+    ];
+    let candidate = MARIADB.start_candidate(&stage.scratch, "candidate", &flags);
+    check::follow(&candidate, &[stage.source.port()]);
+    check::wait_same_executed(&stage.source, &candidate);
+    let run = |line: &str| {
+        let line = line.replace("USER", REPL);
+        let arguments: Vec<&str> = line.split(' ').skip(1).collect();
+        let (output, succeeded) = stage.cluster.nodes[0].command(&arguments, Some(REPL));
+        assert!(succeeded, "{line}: {output}");
+        output
+    };
+    run(&format!(
+        "kingbus candidates add 127.0.0.1:{} --user USER",
+        candidate.port()
+    ));
+
+    for line in stage
+        .advice()
+        .expect("a warning about the port")
+        .split("; ")
+    {
+        run(line);
+    }
+    assert_eq!(stage.advice(), None);
+    let listed = run("kingbus candidates");
+    assert!(listed.contains(&format!(":{extra_port}")), "{listed}");
+}
+
 /// A running statement. Its connection stays open until it is joined.
 type Statement = JoinHandle<mysql::Result<Conn>>;
 
@@ -281,11 +319,13 @@ impl Stage {
     /// Returns the first command that `kingbus doctor` advises against a lockout.
     fn advice(&self) -> Option<String> {
         let report = self.cluster.nodes[0].call("GET", "/v1/doctor", "").json();
-        let mut checks = report.as_array().expect("a list").iter();
-        let check = checks
-            .find(|check| check["check"] == "lockout")
-            .expect("the check runs");
-        check["fix"].as_str().map(|fix| quoted(fix).to_owned())
+        let checks = report.as_array().expect("a list").iter();
+        let mut checks = checks
+            .filter(|check| check["check"] == "lockout")
+            .peekable();
+        assert!(checks.peek().is_some(), "the check runs");
+        let fix = checks.find_map(|check| check["fix"].as_str())?;
+        Some(quoted(fix).to_owned())
     }
 }
 

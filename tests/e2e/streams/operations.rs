@@ -153,6 +153,24 @@ fn commands_cover_streams_that_the_node_does_not_store() {
 }
 
 #[test]
+fn mistaken_placement_on_a_dead_node_is_a_partial_job() {
+    let scratch = Scratch::new("streams-partial");
+    let mut cluster = Cluster::start(&scratch, 3);
+    let leader = cluster.leader();
+    let dead = (leader + 1) % 3;
+    run(&cluster.nodes[leader], "stream create a");
+    cluster.nodes[dead].kill();
+    let output = scratch.path().join("output");
+    let arguments = ["stream", "create", "b", "--nodes", &(dead + 1).to_string()];
+    let mut command = cluster.nodes[leader].spawn(&arguments, &output);
+    let status = wait::until("the command ends", || command.ended());
+    assert_eq!(status.code(), Some(3), "{:?}", fs::read_to_string(output));
+
+    cluster.nodes[dead].start();
+    run(&cluster.nodes[dead], "leader --stream b");
+}
+
+#[test]
 fn mistaken_name_uuid_and_address_are_reported() {
     let scratch = Scratch::new("streams-mistakes");
     let cluster = Cluster::start(&scratch, 3);
