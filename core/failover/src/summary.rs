@@ -18,6 +18,8 @@ use crate::view::View;
 /// Maximum number of candidates that a summary compares with the chosen one.
 const RIVALS_MAX: usize = 3;
 
+const EARLIER_CHOICE: &str = "made by an earlier leader";
+
 #[derive(Debug, Default, Serialize)]
 pub struct Summarizer {
     current: Option<Record>,
@@ -38,7 +40,7 @@ struct Record {
     id: u64,
     from: Server,
     to: Server,
-    is_switchover: bool,
+    kind: Kind,
     cause: &'static str,
     choice: String,
     loss: Loss,
@@ -51,12 +53,21 @@ struct Record {
     leads: bool,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+enum Kind {
+    Switchover,
+    Failover,
+    /// This node has seen only the promotion.
+    Unknown,
+}
+
 /// Why acknowledged writes are or are not at risk, from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 enum Loss {
     Drained,
     Group,
     SemiSync,
+    Unknown,
     Unprotected,
     Discarded,
     Forced,
@@ -72,6 +83,9 @@ impl Summarizer {
         leads: bool,
     ) -> Option<Summary> {
         let ended = self.current.take_if(|record| record.has_ended(view));
+        if self.current.is_none() {
+            self.current = Record::of_promotion(view).filter(|record| !record.has_ended(view));
+        }
         if let Some(operation) = &view.intents.operation {
             let record = self
                 .current
@@ -110,10 +124,10 @@ impl Summarizer {
             choice,
             ..
         } = record;
-        let (kind, completed) = if record.is_switchover {
-            ("Switchover", &mut self.stats.switchovers)
-        } else {
-            ("Failover", &mut self.stats.failovers)
+        let (kind, completed) = match record.kind {
+            Kind::Switchover => ("Switchover", &mut self.stats.switchovers),
+            Kind::Failover => ("Failover", &mut self.stats.failovers),
+            Kind::Unknown => ("Source change", &mut self.stats.failovers),
         };
         let title = format!("{kind} from {from} to {to} (operation {id})");
         let duration = record.seconds(view.ms_since(record.started));
@@ -132,7 +146,7 @@ impl Summarizer {
         let downtime_ms = resumed.0.saturating_sub(stopped.0) * TICK_MS;
         self.stats.last_downtime_ms = Some(downtime_ms);
         Summary {
-            is_warning: !record.is_switchover,
+            is_warning: record.kind != Kind::Switchover,
             text: format!(
                 "{title} took {duration}. Cause: {cause}. Write downtime: {}. Data loss: {}. Choice: \
                  {choice}.",
@@ -156,7 +170,7 @@ impl Record {
         let is_requested =
             request.is_some() || operation.cause == Cause::Switchover && operation.promotes;
         let choice = if !led_start {
-            "made by an earlier leader".to_owned()
+            EARLIER_CHOICE.to_owned()
         } else if is_named {
             "named by the operator".to_owned()
         } else if !operation.promotes {
@@ -177,7 +191,10 @@ impl Record {
             id: operation.id,
             from: operation.origin.clone(),
             to: operation.to.clone(),
-            is_switchover: operation.cause == Cause::Switchover,
+            kind: match operation.cause {
+                Cause::Switchover => Kind::Switchover,
+                Cause::Unreachable | Cause::Unusable => Kind::Failover,
+            },
             cause,
             choice,
             loss: Loss::of(view, operation),
@@ -187,6 +204,29 @@ impl Record {
             led_start,
             leads,
         }
+    }
+
+    /// Picks up a promotion whose operation this node has missed, usually because it has restarted.
+    fn of_promotion(view: &View<'_>) -> Option<Record> {
+        let promotion = view.intents.promotion.as_ref()?;
+        Some(Record {
+            id: promotion.id,
+            from: promotion.origin.clone()?,
+            to: view.source()?,
+            kind: Kind::Unknown,
+            cause: "unknown, because this node missed the start",
+            choice: EARLIER_CHOICE.to_owned(),
+            loss: if promotion.force {
+                Loss::Forced
+            } else {
+                Loss::Unknown
+            },
+            started: view.now,
+            writes_stopped: Some(view.now),
+            writes_resumed: None,
+            led_start: false,
+            leads: false,
+        })
     }
 
     fn follow(&mut self, view: &View<'_>, operation: &Operation) {
@@ -251,6 +291,7 @@ impl Loss {
             Loss::Drained => "none, because the old source was drained",
             Loss::Group => "none, because the group had every commit",
             Loss::SemiSync => "none, because commits waited for kingbus",
+            Loss::Unknown => "unknown",
             Loss::Unprotected => "possible, because commits could succeed without kingbus",
             Loss::Discarded => "possible, if the old source took writes after it became unusable",
             Loss::Forced => "possible, because --force was given",
@@ -258,8 +299,8 @@ impl Loss {
     }
 }
 
-/// `problem` is seen after the start, so it can only refine the stored cause: a read-only source, for example,
-/// may be the result of the operation's own fence.
+/// `problem` is seen after the start, so it can only refine the stored cause: a read-only source, for
+/// example, may be the result of the operation's own fence.
 fn cause_text(cause: Cause, is_requested: bool, problem: Option<Problem>) -> &'static str {
     match (cause, problem) {
         (Cause::Switchover, _) if is_requested => "an operator's request",

@@ -43,7 +43,7 @@ impl Failover {
     pub(super) fn summarize(&mut self, node: &NodeState, ingest: &Ingest, out: &mut Effects) {
         let intents = self.volatile.or_applied(node);
         let summarizer = &mut self.monitoring.summarizer;
-        if intents.operation.is_none() && summarizer.is_idle() {
+        if intents.operation.is_none() && intents.promotion.is_none() && summarizer.is_idle() {
             return;
         }
         let summary = summarizer.observe(

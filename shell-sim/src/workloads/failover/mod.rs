@@ -123,6 +123,7 @@ const PROBES: &[(&str, Rate)] = &[
     ("dba_changed_a_channel", Expected),
     ("dba_changed_a_role", Expected),
     ("dba_promoted", Expected),
+    ("summary_of_a_promotion", Rare),
     ("candidate_refused", Rare),
     ("excused_no_fence", Excuse(30_000)),
     ("excused_forgotten_fence", Excuse(10_000)),
