@@ -47,6 +47,7 @@ const ACCESS_DENIED: u16 = 1045;
 const ACCESS_DENIED_WITHOUT_PASSWORD: u16 = 1698;
 const HOST_BLOCKED: u16 = 1129;
 const HOST_DENIED: u16 = 1130;
+const PLUGIN_NOT_LOADED: u16 = 1524;
 const PASSWORD_EXPIRED: u16 = 1862;
 const ACCOUNT_LOCKED: u16 = 3118;
 const SECURE_TRANSPORT_REQUIRED: u16 = 3159;
@@ -381,6 +382,12 @@ pub(super) fn refused(error: &ServerError, settings: &Settings, encrypted: bool)
         ),
         HOST_DENIED => (
             "allow the account to connect from this node's address",
+            Retry::Soon,
+        ),
+        // For an unknown user, MySQL 8.4 picks a plugin at random, even a disabled one.
+        PLUGIN_NOT_LOADED => (
+            "create the account, or if it exists, run ALTER USER ... IDENTIFIED WITH caching_sha2_password \
+             BY '...'",
             Retry::Soon,
         ),
         WRONG_COMPRESSION_ALGORITHM => (COMPRESSION_REMEDY, Retry::Seldom),

@@ -48,6 +48,21 @@ fn slow_mariadb_source_without_the_account_is_not_the_writer() {
     source_without_the_account_is_not_the_writer(Maria11_8);
 }
 
+/// MySQL picks one of several errors for each unknown user.
+#[test]
+fn slow_unknown_user_is_recognized_whatever_the_error() {
+    let set = start(Versions::all(V8_4), 1);
+    for number in 0..20 {
+        let output = set.source_fails(&["set", "--user", &format!("unknown{number}")]);
+        assert!(
+            output.contains("refused the login")
+                || output.contains("does not exist")
+                || output.contains("public key"),
+            "{output}"
+        );
+    }
+}
+
 #[test]
 fn slow_new_leader_remembers_a_missing_table() {
     let mut set = start(Versions::all(V8_4), 3);
@@ -249,7 +264,7 @@ fn source_without_the_account_is_not_the_writer(version: Version) {
         set.wait_alert("no-writable-server", "without the kingbus account");
         set.follower().eventually(&["leader", "transfer"]);
         set.cluster.wait_serving();
-        set.configure("set", 0);
+        set.source(&["set", "--user", REPL, "--force"]);
         set.wait_alert("no-writable-server", "without the kingbus account");
         wait_writer(&set, None);
         if !is_emptied {

@@ -122,12 +122,17 @@ impl Catalog {
 
     /// Whether the log shows that the source may not have the stream's data.
     pub fn distrusts_source(&self) -> bool {
+        self.is_source_possibly_empty()
+            || self.safeguards.is_source_unconfirmed
+            || self.refusal.is_some()
+    }
+
+    pub fn is_source_possibly_empty(&self) -> bool {
         let safeguards = &self.safeguards;
         let source = self.source.as_ref().map(SourceDefinition::server);
-        let may_be_empty = source.is_some_and(|source| {
+        source.is_some_and(|source| {
             safeguards.was_reset(&source) || safeguards.has_lost_account(&source)
-        });
-        may_be_empty || safeguards.is_source_unconfirmed || self.refusal.is_some()
+        })
     }
 
     /// Whether there is a source, and a candidate to replace it.

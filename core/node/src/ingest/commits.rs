@@ -91,6 +91,8 @@ impl Ingest {
             Some(true) if !source.semi_sync || self.is_unreachable_from_all(node) => {
                 Commits::MayBeBlocked
             }
+            // An emptied server may have lost its semi-sync settings too.
+            Some(true) if catalog.is_source_possibly_empty() => Commits::MayBeBlocked,
             Some(true) => Commits::Blocked,
             None if source.semi_sync => Commits::MayBeBlocked,
             Some(false) if catalog.paused && consensus.is_leader() => Commits::Asynchronous,
@@ -142,8 +144,7 @@ impl Ingest {
                  disk is full, or the source requires more than one acknowledgement"
                     .to_owned()
             }
-            (Commits::Blocked, _) => "kingbus is not replicating from it. `kingbus status` shows \
-                why".to_owned(),
+            (Commits::Blocked, _) => "kingbus is not replicating from it".to_owned(),
             _ => return None,
         };
         Some(format!(
