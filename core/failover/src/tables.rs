@@ -1,7 +1,8 @@
 //! Finds the source's databases and tables that a candidate does not have.
 //!
-//! The servers are listed at different times while DDL runs. A candidate is therefore listed only once it has
-//! applied what the source had at its own listing, and a name must be absent in several rounds in a row.
+//! The servers are listed at different times while DDL runs. A name is therefore expected on a candidate only
+//! once that has applied what the source had when the name first appeared, and it must be absent in several
+//! rounds in a row.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,6 +19,9 @@ use crate::topology::Topology;
 const INTERVAL_MS: u64 = 30_000;
 const RECHECK_MS: u64 = 5_000;
 
+/// A round waits this long for a candidate to catch up.
+const CATCH_UP_MS_MAX: u64 = 5_000;
+
 /// A name is missing once it has been absent in this many rounds.
 const ROUNDS: u8 = 3;
 
@@ -28,10 +32,31 @@ const ABSENT_MAX: usize = 5;
 #[derive(Debug, Serialize)]
 pub(crate) struct Listing {
     pub(crate) at: Tick,
-    /// `None` if they could not be listed.
-    pub(crate) names: Option<BTreeSet<ObjectName>>,
+    /// Each name, with `executed` of the round since which it has existed. `None` if they could not be
+    /// listed.
+    names: Option<BTreeMap<ObjectName, Arc<GtidSet>>>,
     /// Includes the transactions that created them.
-    pub(crate) executed: GtidSet,
+    executed: Arc<GtidSet>,
+}
+
+impl Listing {
+    pub(crate) fn new(
+        at: Tick,
+        names: Option<BTreeSet<ObjectName>>,
+        executed: GtidSet,
+        previous: Option<&Listing>,
+    ) -> Listing {
+        let executed = Arc::new(executed);
+        let with_gtids = |name| {
+            let earlier = previous.and_then(|listing| listing.names.as_ref()?.get(&name));
+            (name, earlier.unwrap_or(&executed).clone())
+        };
+        Listing {
+            at,
+            names: names.map(|names| names.into_iter().map(with_gtids).collect()),
+            executed,
+        }
+    }
 }
 
 /// How a candidate's tables compare with the source's.
@@ -41,14 +66,23 @@ pub(crate) struct Comparison {
     round: Option<Tick>,
     /// In how many rounds in a row each name was absent.
     absent: BTreeMap<ObjectName, u8>,
+    /// An absent name that the candidate's lag may explain.
+    pub(crate) awaited: Option<ObjectName>,
     /// The missing names, once a round has been conclusive.
     verdict: Option<Vec<String>>,
 }
 
 impl Comparison {
-    /// Ends a round. Without both lists, the earlier result stands.
-    pub(crate) fn record(&mut self, source: &Listing, seen: Option<&Observation>) {
-        self.round = Some(source.at);
+    /// Ends a round. Without both lists, the earlier result stands. The candidate had `applied` before
+    /// it was listed.
+    pub(crate) fn record(
+        &mut self,
+        source: &Listing,
+        applied: &GtidSet,
+        seen: Option<&Observation>,
+    ) {
+        let is_new_round = self.round.replace(source.at) != Some(source.at);
+        self.awaited = None;
         let listed = seen.and_then(|seen| Some((seen, seen.objects.as_ref()?)));
         let (Some((seen, names)), Some(expected)) = (listed, &source.names) else {
             self.absent.retain(|_, rounds| *rounds == ROUNDS);
@@ -56,21 +90,26 @@ impl Comparison {
         };
         let sees_tables = seen.has(Privilege::References);
         let sees_databases = seen.has(Privilege::Event);
-        let is_visible = |name: &&ObjectName| sees_tables || name.table.is_none() && sees_databases;
+        let is_visible = |name: &ObjectName| sees_tables || name.table.is_none() && sees_databases;
         let earlier = std::mem::take(&mut self.absent);
-        for name in expected
-            .difference(names)
-            .filter(is_visible)
-            .take(ABSENT_MAX)
-        {
-            let rounds = earlier.get(name).map_or(1, |rounds| ROUNDS.min(rounds + 1));
-            self.absent.insert(name.clone(), rounds);
+        for (name, created_by) in expected {
+            if names.contains(name) || !is_visible(name) {
+                continue;
+            }
+            if !applied.contains_set(created_by) {
+                self.awaited.get_or_insert_with(|| name.clone());
+            } else if self.absent.len() < ABSENT_MAX {
+                let rounds = earlier
+                    .get(name)
+                    .map_or(1, |rounds| rounds + u8::from(is_new_round));
+                self.absent.insert(name.clone(), rounds.min(ROUNDS));
+            }
         }
         let confirmed = self.absent.iter().filter(|(_, rounds)| **rounds == ROUNDS);
         let missing: Vec<String> = confirmed
             .map(|(name, _)| printable(&name.to_string()))
             .collect();
-        if !missing.is_empty() || self.absent.is_empty() {
+        if !missing.is_empty() || self.absent.is_empty() && self.awaited.is_none() {
             self.verdict = Some(missing);
         }
     }
@@ -102,11 +141,15 @@ impl Topology<'_> {
         let Some(listing) = self.source_listing() else {
             return self.view.is_source(server);
         };
-        if !self.view.is_source(server) {
-            let is_compared = self.servers[server].tables.round == Some(listing.at);
-            return !is_compared && seen.executed.contains_set(&listing.executed);
-        }
         let age_ms = self.view.ms_since(listing.at);
+        if !self.view.is_source(server) {
+            let tables = &self.servers[server].tables;
+            let has_caught_up = seen.executed.contains_set(&listing.executed);
+            if tables.round == Some(listing.at) {
+                return has_caught_up && tables.awaited.is_some();
+            }
+            return has_caught_up || age_ms >= CATCH_UP_MS_MAX;
+        }
         let is_awaited = self.others().map(|(_, watch)| &watch.tables).any(|tables| {
             let needs_recheck = !tables.absent.is_empty() && age_ms >= RECHECK_MS;
             tables.round == Some(listing.at) && (tables.is_inconclusive() || needs_recheck)
@@ -119,7 +162,9 @@ impl Topology<'_> {
         let (Some(listing), Some(watch)) = (self.source_listing(), self.servers.get(server)) else {
             return false;
         };
-        watch.tables.round != Some(listing.at) || watch.tables.is_inconclusive()
+        watch.tables.round != Some(listing.at)
+            || watch.tables.is_inconclusive()
+            || watch.tables.awaited.is_some()
     }
 
     pub(crate) fn source_listing(&self) -> Option<&Arc<Listing>> {

@@ -89,19 +89,16 @@ impl Reconciler {
                 Some(BTreeSet::new())
             };
             watch.tables = Default::default();
-            watch.listing = Some(Arc::new(Listing {
-                at: view.now,
+            let executed = seen.map(|seen| seen.executed.clone()).unwrap_or_default();
+            watch.listing = Some(Arc::new(Listing::new(
+                view.now,
                 names,
-                executed: seen.map(|seen| seen.executed.clone()).unwrap_or_default(),
-            }));
-        } else if let Some(listing) = listing
-            && watch
-                .seen
-                .as_ref()
-                .is_some_and(|before| before.executed.contains_set(&listing.executed))
-        {
+                executed,
+                listing.as_deref(),
+            )));
+        } else if let (Some(listing), Some(before)) = (listing, &watch.seen) {
             watch.listing = None;
-            watch.tables.record(&listing, seen);
+            watch.tables.record(&listing, &before.executed, seen);
         }
     }
 

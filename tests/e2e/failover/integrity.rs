@@ -86,6 +86,23 @@ fn slow_new_leader_remembers_a_missing_table() {
 }
 
 #[test]
+fn slow_stopped_candidate_is_compared_too() {
+    let set = start(Versions::all(V8_4), 1);
+    set.servers[1].run_translated(&[
+        "STOP REPLICA",
+        "SET GLOBAL super_read_only = OFF",
+        "SET sql_log_bin = 0",
+        "DROP TABLE shop.stock",
+    ]);
+    // The first round can start up to one check after the candidate is ready.
+    wait::throughout("it stays read-only", wait::seconds(3), || {
+        set.writable() == [0]
+    });
+    write(&set.servers[0]);
+    set.wait_alert("candidate-incomplete", "shop.stock");
+}
+
+#[test]
 fn slow_source_that_cannot_be_replicated_from_is_an_error() {
     let mut set = start(Versions::all(V8_4), 1);
     set.servers[1].run_translated(&["STOP REPLICA"]);

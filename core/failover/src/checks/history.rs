@@ -7,12 +7,23 @@ use kingbus_log::state::failover_state::Server;
 use super::mariadb::can_refetch_own;
 use super::{Checker, gtids};
 use crate::integrity::Mismatch;
+use crate::mysql::printable;
 use crate::topology::Topology;
 
 const SALVAGE: &str = "It may have the only copy of some transactions, so keep its data until you have \
     recovered them from its binlog or decided to discard them.";
 
 impl Checker<'_> {
+    pub(super) fn tables(&mut self) {
+        if let Some(name) = &self.topology.servers[self.server].tables.awaited {
+            let text = format!(
+                "Does not have {}. Until it has caught up, kingbus cannot tell whether that is lost.",
+                printable(&name.to_string())
+            );
+            self.checks.warn(CheckCode::MissingTables, text);
+        }
+    }
+
     pub(super) fn history(&mut self) {
         let (topology, seen) = (self.topology, self.seen);
         let errant = topology.errant(self.server, seen);

@@ -168,6 +168,7 @@ pub(crate) fn candidate(topology: Topology<'_>, server: &Server) -> Checks {
         }
     }
     checker.history();
+    checker.tables();
     checker.binlog();
     if seen.is_mariadb() {
         checker.mariadb();

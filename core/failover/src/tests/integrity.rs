@@ -111,6 +111,39 @@ fn candidate_is_ruled_out_only_on_evidence() {
             None,
         ),
         (
+            "it lost a table while it lagged",
+            |set| {
+                compare(set, "REFERENCES", &[true]);
+                set.node.applied.executed = gtids(1, 11);
+                compare(set, "REFERENCES", &[false; 3]);
+            },
+            Some(MissingTables),
+        ),
+        (
+            "the table may be newer than its position",
+            |set| {
+                set.node.applied.executed = gtids(1, 11);
+                compare(set, "REFERENCES", &[false; 3]);
+                let checks = set.ask(|topology| crate::checks::candidate(topology, &db(2)));
+                assert!(
+                    checks
+                        .warnings
+                        .iter()
+                        .any(|check| check.text.contains("shop.orders"))
+                );
+            },
+            None,
+        ),
+        (
+            "its lag does not clear an earlier verdict",
+            |set| {
+                record_missing_table(set);
+                set.node.applied.executed = gtids(1, 11);
+                compare(set, "REFERENCES", &[false]);
+            },
+            Some(MissingTables),
+        ),
+        (
             "tables are invisible",
             |set| compare(set, "EVENT", &[false; 3]),
             None,
@@ -342,8 +375,10 @@ fn compare(set: &mut Fixture, privilege: &str, rounds: &[bool]) {
         table: Some("orders".to_owned()),
     };
     for has_table in rounds {
+        let stored = set.node.applied.executed.clone();
         set.see(1, |seen| {
             promote(seen);
+            seen.executed = stored;
             seen.objects = Some([table.clone()].into());
         });
         set.see(2, |seen| {
