@@ -24,6 +24,8 @@ pub(crate) enum Objection {
          primary of another replica set. Check the address."
     )]
     ForeignPrimary,
+    #[error("cannot be checked, and the current source is working. Check the address.")]
+    Unchecked,
     #[error("is in maintenance. End that with `kingbus candidates maintenance --end` first.")]
     Maintenance,
     #[error("was emptied or reloaded, and may not have all of the data.")]
@@ -49,7 +51,7 @@ pub(crate) enum Objection {
 }
 
 impl Topology<'_> {
-    /// `seen` is `None` if the server was not observed, which is no reason to object.
+    /// `seen` is `None` if the server was not observed.
     pub(crate) fn objection(
         &self,
         role: Role,
@@ -62,7 +64,10 @@ impl Topology<'_> {
                 .then_some(Objection::ForeignPrimary),
             Role::Source if self.view.is_source(server) => self.objection_to_same_source(server),
             Role::Source if self.view.is_in_maintenance(server) => Some(Objection::Maintenance),
-            Role::Source => self.objection_to_new_source(server, seen?),
+            Role::Source => match seen {
+                Some(seen) => self.objection_to_new_source(server, seen),
+                None => self.has_working_writer().then_some(Objection::Unchecked),
+            },
         }
     }
 
@@ -124,6 +129,13 @@ impl Topology<'_> {
         let is_in_commit_path = view.manages_servers() || view.semi_sync_since.is_some();
         (is_in_commit_path && !self.missing(seen).is_empty())
             .then_some(Objection::MissingTransactions)
+    }
+
+    /// Whether leaving the source would send applications away from a working server.
+    fn has_working_writer(&self) -> bool {
+        self.view.manages_servers()
+            && !self.view.applied.executed.is_empty()
+            && self.is_source_working()
     }
 
     fn is_source_working(&self) -> bool {

@@ -179,7 +179,7 @@ fn slow_recovery_from_an_old_copy_keeps_the_real_source() {
 
 fn mistakes_do_no_harm(version: Version) {
     let versions = Versions::all(version);
-    let set = start(versions, 3);
+    let mut set = start(versions, 3);
     let source = &set.servers[0];
     let candidate = &set.servers[1];
     set.follower().wait_output(&["candidates"], "ready");
@@ -227,6 +227,13 @@ fn mistakes_do_no_harm(version: Version) {
     assert_contains(&refusal(&set, "set", source), &["is read-only"]);
     write(candidate);
     assert!(!other.is_read_only());
+
+    set.servers[0].kill();
+    assert_contains(
+        &refusal(&set, "set", &set.servers[0]),
+        &["the current source is working"],
+    );
+    write(&set.servers[1]);
 }
 
 fn emptied_source_is_replaced(version: Version) {

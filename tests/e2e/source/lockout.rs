@@ -211,6 +211,23 @@ fn slow_advice_moves_a_candidate_to_its_extra_port() {
     assert!(listed.contains(&format!(":{extra_port}")), "{listed}");
 }
 
+#[test]
+fn slow_mistyped_port_that_blocks_commits_is_an_error() {
+    let stage = Stage::start(MYSQL, 1, &[]);
+    let node = &stage.cluster.nodes[0];
+    node.wait_output(&["source", "pause", "--dry-run"], "blocks them");
+    let set_port =
+        |port: u16| node.command(&["source", "set", "--port", &port.to_string()], Some(REPL));
+    let (output, succeeded) = set_port(ports::free());
+    assert!(
+        !succeeded && output.contains("replication has not started"),
+        "{output}"
+    );
+    let waiting = stage.start_waiting(INSERT);
+    assert!(set_port(stage.source.port()).1);
+    wait_committed(vec![waiting]);
+}
+
 /// A running statement. Its connection stays open until it is joined.
 type Statement = JoinHandle<mysql::Result<Conn>>;
 

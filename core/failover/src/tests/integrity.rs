@@ -261,6 +261,7 @@ fn working_source_is_not_left_for_a_server_that_delivers_nothing() {
             |set| set.start_maintenance(2),
             Some(Objection::Maintenance),
         ),
+        ("down", |set| lose(set, 2), Some(Objection::Unchecked)),
         ("promoted by hand", |set| set.see(2, promote), None),
         (
             "the source is down",

@@ -232,7 +232,11 @@ fn set(client: &Client, source: &SourceArgs, force: bool, stall: &StallArgs) -> 
     let blocked = blocked_commits(client, |current| {
         source.no_semi_sync || is_other_server(&body, current)
     });
+    let blocks_commits = matches!(blocked, Ok(Some(_)));
     if !stall.proceed(blocked)? {
+        note(
+            "The new settings were not checked. To try the connection, run `kingbus source test`.",
+        );
         return Ok(());
     }
     let is_tested = store_settings(client, force, |precheck| {
@@ -255,7 +259,8 @@ fn set(client: &Client, source: &SourceArgs, force: bool, stall: &StallArgs) -> 
     }
     message(&status::wait_until_streaming(client))?;
     // Settings may be stored on purpose before the server or its account exists.
-    if is_tested && status::keeps_failing(client) {
+    let must_replicate = is_tested || blocks_commits && !force;
+    if must_replicate && status::keeps_failing(client) {
         let text = "The settings are saved, but replication has not started. See `kingbus status`.";
         bail!(Incomplete(text.to_owned()));
     }
@@ -269,8 +274,8 @@ fn blocked_commits(
 ) -> Result<Option<String>> {
     let status = status::fetch_status(client)?.status;
     let source = leaders_source(&status);
-    let text = "Commits on the current source wait for kingbus. This blocks them until kingbus acknowledges \
-                them again, or semi-sync is disabled there.";
+    let text = "Commits on the current source wait for kingbus. This command blocks them until kingbus \
+                acknowledges them again, or semi-sync is disabled there.";
     Ok((source.commits == Commits::Quorum && stops_acknowledging(source)).then(|| text.to_owned()))
 }
 

@@ -41,7 +41,7 @@ impl Port {
             self.admit(new, role).await?;
         }
         if strict || replaces_working {
-            self.test_login(new, strict, replaces_working).await?;
+            self.test_login(new, role, strict, replaces_working).await?;
         }
         if !is_known {
             self.admit(new, role).await?;
@@ -65,6 +65,7 @@ impl Port {
     async fn test_login(
         &self,
         new: &SourceDefinition,
+        role: Role,
         strict: bool,
         replaces_working: bool,
     ) -> Result<(), Response> {
@@ -91,6 +92,10 @@ impl Port {
                 Err(refused(StatusCode::CONFLICT, Refusal::rejected(text)))
             }
             ErrorCode::Rejected | ErrorCode::Unavailable if strict => {
+                // The client would skip this check too, when it stores the settings anyway.
+                if code == ErrorCode::Unavailable && role == Role::Source && replaces_working {
+                    self.admit(new, role).await?;
+                }
                 Err(node_refusal(Refusal::unavailable(text)))
             }
             ErrorCode::Rejected | ErrorCode::Unavailable => {
