@@ -108,11 +108,16 @@ impl Reconciler {
     }
 
     fn blocked_failover(&self, view: &View<'_>, source: &Server) -> Option<String> {
-        let failure = view.intents.failure.as_deref().unwrap_or_default();
+        let mut failure = view.intents.failure.as_deref().unwrap_or_default();
         let is_stuck =
             view.intents.blocks_writes() && view.ms_since(self.progress.since) > STEP_MS_MAX;
         let text = match self.chooser(view).automatic() {
             Verdict::Blocked(reason) => {
+                // The advice of a failure from before this outage may be harmful by now.
+                let (_, outage_since) = self.chooser(view).problem()?;
+                if self.progress.since <= outage_since && !is_stuck {
+                    failure = "";
+                }
                 format!("Automatic failover from {source} cannot start. {reason}")
             }
             _ if is_stuck && view.intents.operation.is_none() => {

@@ -1,10 +1,10 @@
 //! Reports the state of failover and of the candidates.
 
 use kingbus_api::failover::{
-    CandidateStatus, Check, CheckCode, FailoverStatus, HookStatus, OperationStatus, Step,
+    CandidateStatus, Check, CheckCode, FailoverStatus, Fence, HookStatus, OperationStatus, Step,
 };
 use kingbus_log::state::failover_state::{Candidate, Server};
-use kingbus_log::state::intents::{Phase, Stage};
+use kingbus_log::state::intents::{Demoted, Phase, Stage};
 
 use crate::checks::{self, Checks};
 use crate::choice::Chooser;
@@ -48,7 +48,12 @@ impl Reconciler {
             .collect();
         status.fence = detached
             .map(|one| one.fence)
-            .chain(intents.demoted.iter().map(|one| one.fence))
+            .chain(
+                intents
+                    .demoted
+                    .iter()
+                    .map(|demoted| current_fence(topology, demoted)),
+            )
             .min();
         (status.failover_fence, status.fence_risk) = readiness::fence(topology);
         // A source that is being replaced or promoted is covered by the intents, which are more recent.
@@ -133,6 +138,20 @@ pub(crate) fn operation_status(view: &View<'_>) -> Option<OperationStatus> {
         to: to.to_string(),
         step,
     })
+}
+
+/// Returns a former source's recorded fence, unless the server shows that it has lost it.
+fn current_fence(topology: Topology<'_>, demoted: &Demoted) -> Fence {
+    let seen = topology.current(&demoted.definition.server());
+    let Some(seen) = seen.filter(|seen| seen.is_writable()) else {
+        return demoted.fence;
+    };
+    match demoted.fence {
+        Fence::ReadOnly => Fence::None,
+        // An eviction disables semi-sync only after it has shut the clients out.
+        Fence::SemiSync if seen.semi_sync().is_none() && !seen.is_on("offline_mode") => Fence::None,
+        Fence::None | Fence::SemiSync | Fence::Hook => demoted.fence,
+    }
 }
 
 /// Returns a warning about a channel that feeds the source, because no fence stops an applier.

@@ -3,6 +3,7 @@
 mod conditions;
 mod integrity;
 mod lag;
+mod reports;
 
 use kingbus_api::failover::Fence;
 use kingbus_base::sealed::Sealed;
