@@ -188,9 +188,7 @@ impl Chooser<'_> {
             } else {
                 topology.missing(seen).count()
             };
-            let failed_at = self.setbacks.failed.get(&server).filter(|at| {
-                topology.view.ms_since(**at) < PENALTY_MS && !injected(Bug::BrokenCandidateRetried)
-            });
+            let failed_at = self.penalized_since(&server);
             let would_lose = source_is_gone && !force && self.known_loss(&server, seen).is_some();
             let rank = (
                 !was_promoted,
@@ -243,6 +241,13 @@ impl Chooser<'_> {
     /// Whether an attempt with this server has failed recently.
     pub(crate) fn has_failed(&self, server: &Server) -> bool {
         self.is_recent(self.setbacks.failed.get(server).copied())
+    }
+
+    /// Returns the time of a failed attempt that still lowers this server's rank.
+    pub(crate) fn penalized_since(&self, server: &Server) -> Option<Tick> {
+        let at = *self.setbacks.failed.get(server)?;
+        (self.topology.view.ms_since(at) < PENALTY_MS && !injected(Bug::BrokenCandidateRetried))
+            .then_some(at)
     }
 
     fn is_recent(&self, at: Option<Tick>) -> bool {

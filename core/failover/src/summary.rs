@@ -10,9 +10,8 @@ use kingbus_log::state::intents::{Cause, Operation, Phase, Stage};
 use serde::Serialize;
 
 use crate::checks;
-use crate::choice::Problem;
+use crate::choice::{Chooser, Problem};
 use crate::reconciler::Reconciler;
-use crate::topology::Topology;
 use crate::view::View;
 
 /// Maximum number of candidates that a summary compares with the chosen one.
@@ -176,9 +175,15 @@ impl Record {
         } else if !operation.promotes {
             "promoted by another tool or by its group".to_owned()
         } else {
-            comparison(reconciler.topology(view), &operation.to)
+            comparison(reconciler.chooser(view), &operation.to)
         };
-        let cause = if reconciler.topology(view).is_source_replaced() {
+        let topology = reconciler.topology(view);
+        // Answers from another server have hidden the start of the outage.
+        let lost_at = topology
+            .source_watch()
+            .filter(|_| view.applied.catalog.is_source_possibly_empty())
+            .map(|watch| watch.writable_until);
+        let cause = if topology.is_source_replaced() {
             "the source was emptied or replaced by another server"
         } else {
             cause_text(
@@ -199,7 +204,7 @@ impl Record {
             choice,
             loss: Loss::of(view, operation),
             started: view.now,
-            writes_stopped: problem.map(|(_, since)| since),
+            writes_stopped: lost_at.or(problem.map(|(_, since)| since)),
             writes_resumed: None,
             led_start,
             leads,
@@ -317,22 +322,24 @@ fn cause_text(cause: Cause, is_requested: bool, problem: Option<Problem>) -> &'s
 }
 
 /// Describes the chosen candidate beside the others.
-fn comparison(topology: Topology<'_>, chosen: &Server) -> String {
-    let rivals: Vec<String> = topology
+fn comparison(chooser: Chooser<'_>, chosen: &Server) -> String {
+    let rivals: Vec<String> = chooser
+        .topology
         .others()
         .filter(|(server, _)| *server != chosen)
-        .filter_map(|(server, _)| describe(topology, server))
+        .filter_map(|(server, _)| describe(chooser, server))
         .take(RIVALS_MAX)
         .collect();
     if rivals.is_empty() {
         return "the only candidate".to_owned();
     }
-    let chosen = describe(topology, chosen).unwrap_or_else(|| chosen.to_string());
+    let chosen = describe(chooser, chosen).unwrap_or_else(|| chosen.to_string());
     format!("{chosen} over {}", rivals.join(", "))
 }
 
 /// Returns the main facts by which a candidate is ranked, or `None` if the server is not one.
-fn describe(topology: Topology<'_>, server: &Server) -> Option<String> {
+fn describe(chooser: Chooser<'_>, server: &Server) -> Option<String> {
+    let topology = chooser.topology;
     let priority = topology
         .view
         .applied
@@ -353,8 +360,11 @@ fn describe(topology: Topology<'_>, server: &Server) -> Option<String> {
         u32::MAX => "last".to_owned(),
         number => number.to_string(),
     };
+    let penalty = chooser
+        .penalized_since(server)
+        .map_or("", |_| ", failed recently");
     Some(format!(
-        "{server} ({}, priority {priority}, {progress})",
+        "{server} ({}, priority {priority}, {progress}{penalty})",
         seen.version
     ))
 }
