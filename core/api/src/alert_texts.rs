@@ -83,10 +83,10 @@ impl Kind {
                 Critical,
                 "Ingest has stopped, so replicas receive no new transactions. kingbus keeps trying to \
                  reconnect.",
-                "Fix the reported error. If the source is dead, check `kingbus candidates` and run \
-                 `kingbus switchover`. Without candidates, configure a new source with `kingbus source \
-                 set`. To stop a source that is cut off, use SIGKILL or cut its power: a clean \
-                 shutdown acknowledges the commits that wait for semi-sync.",
+                "Fix the reported error. If the source is dead and automatic failover is off, check \
+                 `kingbus candidates` and run `kingbus switchover`. Without candidates, configure a new \
+                 source with `kingbus source set`. To stop a source that is cut off, use SIGKILL or cut its \
+                 power: a clean shutdown acknowledges the commits that wait for semi-sync.",
             ),
             Kind::SourceRefused => (
                 "source-refused",
@@ -198,7 +198,8 @@ impl Kind {
                 "The candidate's data is getting stale, and a failover to it would take longer or be \
                  impossible.",
                 "Fix any error that `SHOW REPLICA STATUS` shows on that server, and run `START REPLICA`. \
-                 If it is no longer needed, run `kingbus candidates remove`.",
+                 If that shows no channel, first disable semi-sync there and point it at kingbus, like any \
+                 replica. If it is no longer needed, run `kingbus candidates remove`.",
             ),
             Kind::CandidateLagging => (
                 "candidate-lagging",
@@ -266,7 +267,8 @@ impl Kind {
                 "candidate-incomplete",
                 Warning,
                 "The candidate may not have the source's data, so it is not promoted.",
-                "Load a complete copy of the source into it, and start its replication. If its address \
+                "Mark it with `kingbus candidates maintenance`, load a complete copy of the source, start \
+                 its replication and end the maintenance. If its address \
                  is wrong, run `kingbus candidates remove`.",
             ),
             Kind::CandidateDiverged => (
@@ -314,18 +316,20 @@ impl Kind {
                 Critical,
                 "Writes to a server other than the source are not replicated, and the servers diverge.",
                 "Run `SET GLOBAL super_read_only = ON` (MariaDB: `read_only`) on every server except the \
-                 source. With `kingbus failover enable --promote`, kingbus does this itself. If commits \
-                 wait for semi-sync there, stop the server with SIGKILL: a clean shutdown would \
-                 acknowledge them.",
+                 source. With `kingbus failover enable --promote`, kingbus does this itself, unless the \
+                 server is unrelated or being reloaded. For a reload, run `kingbus candidates maintenance` \
+                 instead. If commits wait for semi-sync there, stop the server with SIGKILL: a clean \
+                 shutdown would acknowledge them.",
             ),
             Kind::NoWritable => (
                 "no-writable-server",
                 Critical,
                 "Applications cannot write to the source.",
                 "If a switchover is in progress, let it finish. If applications write to another server, \
-                 configure that one with `kingbus source set`. Only if no other server is writable, run \
-                 `SET GLOBAL read_only = OFF` on the source. If commits hang, end the session that holds a \
-                 lock or free up the disk. To replace the source, run `kingbus switchover`.",
+                 configure that one with `kingbus source set`. Only if the source has its data and no other \
+                 server is writable, run `SET GLOBAL read_only = OFF` on it. If commits hang, end the \
+                 session that holds a lock or free up the disk. To replace the source, run `kingbus \
+                 switchover`.",
             ),
             Kind::SemiSyncLost => (
                 "semi-sync-lost",

@@ -139,7 +139,7 @@ pub(crate) fn unfenced_sources(topology: Topology<'_>) -> impl Iterator<Item = C
     })
 }
 
-const ACCOUNT_LOST: &str = "Returned from an outage without the kingbus account, so it may have been \
+const ACCOUNT_LOST: &str = "returned from an outage without the kingbus account, so it may have been \
     emptied. If it has its data, restore the account there. Otherwise, stop it and run `kingbus switchover \
     --force`.";
 
@@ -155,7 +155,7 @@ pub(crate) fn mismatches(topology: Topology<'_>) -> impl Iterator<Item = (Kind, 
             return Some((
                 Kind::NoWritable,
                 server.to_string(),
-                format!("{server}: {ACCOUNT_LOST}"),
+                format!("The source {server} {ACCOUNT_LOST}"),
             ));
         }
         let mismatch = watch.mismatch?;
@@ -170,6 +170,8 @@ pub(crate) fn mismatches(topology: Topology<'_>) -> impl Iterator<Item = (Kind, 
             }
         };
         let text = checks::mismatch_blocker(topology, server, mismatch).text;
-        Some((kind, server.to_string(), format!("{server}: {text}")))
+        let (initial, rest) = text.split_at(1);
+        let text = format!("{server} {}{rest}", initial.to_lowercase());
+        Some((kind, server.to_string(), text))
     })
 }

@@ -81,8 +81,9 @@ pub(crate) fn mismatch_blocker(
     let (code, text) = match mismatch {
         Mismatch::Replaced => (
             CheckCode::WrongServer,
-            "Was emptied or replaced by another server. Run `kingbus switchover`. If you have restored all \
-             of its data, configure it again with `kingbus source set --force`.".to_owned(),
+            "Was emptied or replaced by another server. Run `kingbus switchover`, with --force if it cannot \
+             rule out a loss. If you have restored all of the data, run `kingbus source set --force` \
+             instead.".to_owned(),
         ),
         Mismatch::Unrelated => (
             CheckCode::WrongServer,

@@ -86,9 +86,7 @@ pub struct PolicyUpdate {
 pub enum PolicyError {
     #[error("Automatic failover is disabled. Run `kingbus failover enable`.")]
     Disabled,
-    #[error(
-        "--attach-old-source requires --promote. Turn both on, or add --attach-old-source=false."
-    )]
+    #[error("--attach-old-source requires --promote. Turn both on, or both off.")]
     AttachesWithoutPromoting,
 }
 

@@ -270,7 +270,11 @@ pub(super) fn check_candidate(
         None => report.skip("promotion", NO_LEADER),
         Some(status) => {
             for blocker in &status.blockers {
-                report.fail("promotion", &blocker.text, "");
+                if blocker.code == CheckCode::Maintenance {
+                    report.warn("promotion", &blocker.text, "");
+                } else {
+                    report.fail("promotion", &blocker.text, "");
+                }
             }
             for warning in &status.warnings {
                 report.warn("promotion", &warning.text, "");

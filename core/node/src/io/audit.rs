@@ -141,7 +141,8 @@ impl Action {
         let (severity, text) = match result {
             Some(Ok(())) => (Severity::Notice, format!("{past} {object}.")),
             Some(Err(refusal)) if refusal.code != ErrorCode::Timeout => {
-                let text = format!("Failed to {infinitive} {object}: {}", refusal.text);
+                let lines: Vec<&str> = refusal.text.lines().map(str::trim).collect();
+                let text = format!("Failed to {infinitive} {object}: {}", lines.join(" "));
                 (Severity::Warning, text)
             }
             Some(Err(_)) | None => {
@@ -313,12 +314,12 @@ mod tests {
         let (token, to) = (0, "binlog.000007".to_owned());
         let action = Action::of(&AdminInput::Purge { token, to }).expect("a change");
         let text = |result: Option<_>| action.event("ann", result.as_ref()).text;
-        let refused = |code| Some(Err(Refusal::new(code, "No.")));
+        let refused = |code| Some(Err(Refusal::new(code, "No.\n  Never.")));
         assert_eq!(
             [Some(Ok(())), refused(ErrorCode::NoLeader)].map(text),
             [
                 "Purged the binlog before binlog.000007.",
-                "Failed to purge the binlog before binlog.000007: No."
+                "Failed to purge the binlog before binlog.000007: No. Never."
             ]
         );
         for result in [refused(ErrorCode::Timeout), None] {

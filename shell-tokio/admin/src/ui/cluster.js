@@ -181,6 +181,7 @@ export function nodeLag(report) {
  */
 export function candidateState(candidate, failover) {
   if (address(candidate) === failover.operation?.to) return ['active', 'Being promoted'];
+  if (candidate.blockers.some((check) => check.code === 'maintenance')) return ['notice', 'Maintenance'];
   if (candidate.blockers.some((check) => check.code === 'unreachable')) return ['critical', 'Unreachable'];
   if (candidate.blockers.length > 0) return ['critical', 'Blocked'];
   if (candidate.ready) return ['ok', 'Ready'];

@@ -48,7 +48,7 @@ export class Topology {
         candidates.length > 0 && group('Candidates', candidates, '#/source')),
       h('div', {}, h('h3', {}, 'Nodes'), nodes),
       h('div', {},
-        group('Replicas', readers, '#/replicas'),
+        group(others.length < replicas.length ? 'Other replicas' : 'Replicas', readers, '#/replicas'),
         status.sinks.length > 0 && group('Sinks', status.sinks.map(sinkCard), '#/sinks'),
         consumers.length > 0 && group('Consumers', consumers, '#/replicas')));
     this.#drawEdges();

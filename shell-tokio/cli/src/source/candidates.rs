@@ -104,7 +104,7 @@ impl CandidatesCommand {
                 let client = node.client()?;
                 if end {
                     client.call(&endpoints::END_MAINTENANCE.of(&server))?;
-                    return message(&format!("Ended the maintenance of {server}."));
+                    return message(&format!("{server} is out of maintenance."));
                 }
                 client.call(&endpoints::START_MAINTENANCE.of(&server))?;
                 message(&format!(

@@ -32,6 +32,12 @@ pub(crate) fn candidates(status: &FailoverStatus) -> String {
             );
         let state = if one.blockers.is_empty() {
             &one.text
+        } else if one
+            .blockers
+            .iter()
+            .any(|check| check.code == CheckCode::Maintenance)
+        {
+            "maintenance"
         } else {
             "blocked"
         };
@@ -43,7 +49,9 @@ pub(crate) fn candidates(status: &FailoverStatus) -> String {
         let version = one.version.as_deref().unwrap_or("?");
         [&address(one), &priority, version, writes, state].map(str::to_owned)
     };
-    let rows: Vec<_> = status.candidates.iter().map(row).collect();
+    let mut sorted: Vec<_> = status.candidates.iter().collect();
+    sorted.sort_by_key(|candidate| (candidate.priority, address(candidate)));
+    let rows: Vec<_> = sorted.into_iter().map(row).collect();
     let mut text = table(["SERVER", "PRIORITY", "VERSION", "WRITES", "STATE"], &rows);
     checks(
         &mut text,

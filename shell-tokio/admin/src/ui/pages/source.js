@@ -127,6 +127,7 @@ function failoverPanel(status) {
       ['Automatic failover', failover.after_ms === null
         ? badge('notice', 'Disabled')
         : [badge('ok', 'Enabled'), ' ', muted(`After ${duration(failover.after_ms / 1000)}, ${policy}`)]],
+      ['Old source', failover.attaches_old_source && 'Attached as a replica when it returns'],
       ['Next source', failover.next ?? 'None'],
       ['Takes writes', status.writer ?? badge('warning', 'No server')],
       ['If the source fails', hasCandidates && badge(...cluster.fenceState(failover.failover_fence))],

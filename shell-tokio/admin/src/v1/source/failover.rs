@@ -237,7 +237,11 @@ pub(crate) async fn switch(port: Port, body: JsonBody<NewSwitch>) -> Result<Star
                         .to_owned(),
                 );
             }
-            Ok(()) if new.dry_run => return Ok("The switchover would be accepted.\n".to_owned()),
+            Ok(()) if new.dry_run => {
+let text = "The switchover would be accepted. It still stops if the target does not catch up \
+                            or turns out to be missing a table.\n";
+return Ok(text.to_owned());
+}
             result => result?,
         }
         let before = leaders_source(&before);
