@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use kingbus_harness::check::{assert_same_data, follow, wait_same_executed};
 use kingbus_harness::matrix::Versions;
-use kingbus_harness::mysqld::Version;
+use kingbus_harness::mysqld::{Server, Version};
 use kingbus_harness::proxy::Mode;
 use kingbus_harness::replica_set::{
     APP, Clients, HaProxy, Layout, ReplicaSet, alerts_in, failover_in, persist,
@@ -58,7 +58,7 @@ fn commits_resume(versions: Versions) {
     let clients = Clients::arrive(haproxy.port(), REQUEST_INTERVAL);
     for round in 0..super::setting("COMMIT_PATH_ROUNDS", 2) as usize {
         let source = set.source_index();
-        set.wait_ready(1 - source);
+        without_syncs(&set.servers[1 - source], || set.wait_ready(1 - source));
         // Followers learn of a new connection, and open their spares, within a second or two.
         clients.wait_commits(&set.servers[source], 500);
         let fault = [Fault::Freeze, Fault::Kill, Fault::CutLinks][round % 3];
@@ -140,7 +140,10 @@ fn strike_source(set: &mut ReplicaSet, clients: &Clients, old: usize, fault: Fau
     } else {
         server.resume();
     }
-    restore_candidate(set, old);
+    wait::until("the old source is fenced", || {
+        (failover_in(&set.status()?)["fence"] == "read-only").then_some(())
+    });
+    without_syncs(&set.servers[old], || restore_candidate(set, old));
 }
 
 /// Adds a hook that kills the process whose ID is in a file named after the server.
@@ -151,14 +154,16 @@ fn add_fence_hook(set: &mut ReplicaSet) {
     set.reconfigure("", &format!("[hooks]\ncommand = '{command}'\nfence = true"));
 }
 
-/// Waits until a former source has caught up. It does not sync meanwhile, or it might never gain on the
-/// clients.
+/// A replica that syncs each commit might never gain on the clients.
+fn without_syncs(server: &Server, catch_up: impl FnOnce()) {
+    server.run(&["SET GLOBAL sync_binlog = 0, innodb_flush_log_at_trx_commit = 2"]);
+    catch_up();
+    server.run(&["SET GLOBAL sync_binlog = 1, innodb_flush_log_at_trx_commit = 1"]);
+}
+
+/// Waits until a former source has caught up.
 fn restore_candidate(set: &ReplicaSet, old: usize) {
     let server = &set.servers[old];
-    wait::until("the old source is fenced", || {
-        (failover_in(&set.status()?)["fence"] == "read-only").then_some(())
-    });
-    server.run(&["SET GLOBAL sync_binlog = 0, innodb_flush_log_at_trx_commit = 2"]);
     let has_diverged = wait::until("the old source is attached, or has diverged", || {
         let status = set.status()?;
         let has_diverged = alerts_in(&status).any(|(name, _)| name == "candidate-diverged");
@@ -168,7 +173,6 @@ fn restore_candidate(set: &ReplicaSet, old: usize) {
         rebuild(set, old);
     }
     wait_same_executed(&set.servers[1 - old], server);
-    server.run(&["SET GLOBAL sync_binlog = 1, innodb_flush_log_at_trx_commit = 1"]);
 }
 
 /// Empties a server, and lets it replay the whole binlog.
