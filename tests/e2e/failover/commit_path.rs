@@ -143,7 +143,7 @@ fn strike_source(set: &mut ReplicaSet, clients: &Clients, old: usize, fault: Fau
     wait::until("the old source is fenced", || {
         (failover_in(&set.status()?)["fence"] == "read-only").then_some(())
     });
-    without_syncs(&set.servers[old], || restore_candidate(set, old));
+    without_syncs(&set.servers[old], || restore_candidate(set, clients, old));
 }
 
 /// Adds a hook that kills the process whose ID is in a file named after the server.
@@ -162,7 +162,7 @@ fn without_syncs(server: &Server, catch_up: impl FnOnce()) {
 }
 
 /// Waits until a former source has caught up.
-fn restore_candidate(set: &ReplicaSet, old: usize) {
+fn restore_candidate(set: &ReplicaSet, clients: &Clients, old: usize) {
     let server = &set.servers[old];
     let has_diverged = wait::until("the old source is attached, or has diverged", || {
         let status = set.status()?;
@@ -170,7 +170,8 @@ fn restore_candidate(set: &ReplicaSet, old: usize) {
         (has_diverged || set.candidate_in(&status, old)?["ready"] == true).then_some(has_diverged)
     });
     if has_diverged {
-        rebuild(set, old);
+        // Otherwise each replay would add to the binlog that the next one has to replay.
+        clients.suspend(|| rebuild(set, old));
     }
     wait_same_executed(&set.servers[1 - old], server);
 }

@@ -52,6 +52,7 @@ struct Shared {
     workload: Workload,
     pause: Duration,
     history: Mutex<History>,
+    is_suspended: AtomicBool,
     end: AtomicBool,
 }
 
@@ -74,6 +75,7 @@ impl Clients {
             workload,
             pause,
             history: Mutex::default(),
+            is_suspended: AtomicBool::new(false),
             end: AtomicBool::new(false),
         });
         let spawn = |(client, &port)| {
@@ -95,6 +97,13 @@ impl Clients {
                 .push(thread::spawn(move || client(port, &shared)));
         }
         clients
+    }
+
+    /// Lets no new requests [`arrive`](Self::arrive) while `work` runs.
+    pub fn suspend(&self, work: impl FnOnce()) {
+        self.shared.is_suspended.store(true, Ordering::SeqCst);
+        work();
+        self.shared.is_suspended.store(false, Ordering::SeqCst);
     }
 
     /// Returns the commits so far. The clients stall while it is held.
@@ -185,12 +194,15 @@ fn connect(port: u16, timeout: Duration) -> mysql::Result<Conn> {
 fn send_requests(port: u16, shared: &Shared) {
     thread::scope(|scope| {
         for attempt in (1..).take_while(|_| !shared.end.load(Ordering::SeqCst)) {
+            thread::sleep(shared.pause);
+            if shared.is_suspended.load(Ordering::SeqCst) {
+                continue;
+            }
             scope.spawn(move || {
                 let mut conn = connect(port, REQUEST_TIMEOUT)?;
                 let server = conn.query_first("SELECT @@GLOBAL.port")?.expect("a port");
                 commit(&mut conn, server, 0, attempt, shared)
             });
-            thread::sleep(shared.pause);
         }
     });
 }
