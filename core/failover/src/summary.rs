@@ -7,11 +7,13 @@ use kingbus_api::failover_stats::FailoverStats;
 use kingbus_base::types::{TICK_MS, Tick};
 use kingbus_log::state::failover_state::Server;
 use kingbus_log::state::intents::{Cause, Operation, Phase, Stage};
+use kingbus_source::SECONDS_TIMEOUT_MS_MIN;
 use serde::Serialize;
 
 use crate::checks;
 use crate::choice::{Chooser, Problem};
 use crate::reconciler::Reconciler;
+use crate::topology::Topology;
 use crate::view::View;
 
 /// Maximum number of candidates that a summary compares with the chosen one.
@@ -178,11 +180,6 @@ impl Record {
             comparison(reconciler.chooser(view), &operation.to)
         };
         let topology = reconciler.topology(view);
-        // Answers from another server have hidden the start of the outage.
-        let lost_at = topology
-            .source_watch()
-            .filter(|_| view.applied.catalog.is_source_possibly_empty())
-            .map(|watch| watch.writable_until);
         let cause = if topology.is_source_replaced() {
             "the source was emptied or replaced by another server"
         } else {
@@ -204,7 +201,7 @@ impl Record {
             choice,
             loss: Loss::of(view, operation),
             started: view.now,
-            writes_stopped: lost_at.or(problem.map(|(_, since)| since)),
+            writes_stopped: outage_start(topology, problem),
             writes_resumed: None,
             led_start,
             leads,
@@ -302,6 +299,20 @@ impl Loss {
             Loss::Forced => "possible, because --force was given",
         }
     }
+}
+
+/// Returns when the source stopped taking writes, which can be well before its problem was certain.
+fn outage_start(topology: Topology<'_>, problem: Option<(Problem, Tick)>) -> Option<Tick> {
+    let watch = topology.source_watch()?;
+    // Answers from another server have hidden the start.
+    if topology.view.applied.catalog.is_source_possibly_empty() {
+        return Some(watch.writable_until);
+    }
+    let (problem, since) = problem?;
+    // A hung source counts as alive until its dump times out, but checks fail earlier.
+    let was_hung = problem == Problem::Unreachable
+        && watch.reach_since.after_ms(SECONDS_TIMEOUT_MS_MIN) >= since;
+    Some(if was_hung { watch.reach_since } else { since })
 }
 
 /// `problem` is seen after the start, so it can only refine the stored cause: a read-only source, for

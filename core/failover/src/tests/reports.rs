@@ -1,8 +1,10 @@
-//! Tests that the status and the alerts describe the present, and not what was once recorded.
+//! Tests that the status, the alerts and the summaries do not mislead.
 
 use kingbus_api::alert::Kind;
+use kingbus_log::state::intents::Cause;
 
 use super::*;
+use crate::Summarizer;
 
 #[test]
 fn fence_that_a_server_has_lost_is_not_reported() {
@@ -42,4 +44,30 @@ fn blocked_failover_cites_only_a_failure_during_this_outage() {
     assert!(!cites_failure(&set));
     set.reconciler.progress.since = set.node.now;
     assert!(cites_failure(&set));
+}
+
+#[test]
+fn downtime_includes_the_wait_for_a_hung_dump() {
+    let mut set = Fixture::new();
+    set.visit(1, VisitResult::interrupted(false, ""));
+    set.node.now = set.node.now.after_ms(5_000);
+    set.reconciler.lead(&set.node.view());
+    set.node.stream = Stream::Down;
+    set.node.now = set.node.now.after_ms(3_000);
+    let operation =
+        set.reconciler
+            .chooser(&set.node.view())
+            .operation(Cause::Unreachable, db(2), true);
+    set.node.intents.operation = Some(operation);
+    let mut summarizer = Summarizer::default();
+    let view = View {
+        voters_cannot_reach: true,
+        ..set.node.view()
+    };
+    summarizer.observe(&set.reconciler, &view, true);
+
+    set.node.intents.operation = None;
+    set.node.applied.catalog.source = Some(definition(2));
+    summarizer.observe(&set.reconciler, &set.node.view(), true);
+    assert_eq!(summarizer.stats().last_downtime_ms, Some(8_000));
 }
