@@ -118,8 +118,8 @@ impl Workload for Checks {
             }
             Effect::Event(Event::FailoverSummary { text, .. }) if leader(env) == Some(node) => {
                 env.note(Note::Text(format!("node {}: {text}", node_id(node))));
-                env.probes
-                    .hit_if(text.starts_with("Source change"), "summary_of_a_promotion");
+                let is_of_promotion = text.starts_with("Source change");
+                env.probes.hit_if(is_of_promotion, "summary_of_a_promotion");
                 self.summaries.check(env, &self.facts, text)?;
             }
             Effect::Event(Event::SourceError(text) | Event::Failover { text, .. }) => {
