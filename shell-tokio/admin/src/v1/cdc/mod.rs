@@ -7,6 +7,7 @@ pub(crate) mod consumers;
 mod freshness;
 pub(crate) mod inspection;
 pub(crate) mod query_server;
+pub(crate) mod routes;
 pub(crate) mod schema;
 pub(crate) mod sink_details;
 pub(crate) mod sinks;
