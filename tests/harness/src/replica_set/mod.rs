@@ -149,9 +149,13 @@ impl ReplicaSet {
         &self.cluster.nodes[(self.cluster.leader() + 1) % self.cluster.nodes.len()]
     }
 
-    /// Runs `kingbus source`, which must succeed, and returns its output.
+    /// Runs `kingbus source`, which must succeed, and returns its output. It is repeated if a server
+    /// was too slow for kingbus to check, as on a busy machine.
     pub fn source(&self, arguments: &[&str]) -> String {
-        let (text, succeeded) = self.try_source(arguments);
+        let (text, succeeded) = wait::until("the servers respond in time", || {
+            let (text, succeeded) = self.try_source(arguments);
+            (succeeded || !text.contains("no response within")).then_some((text, succeeded))
+        });
         assert!(succeeded, "kingbus source {arguments:?}: {text}");
         text
     }
