@@ -125,7 +125,10 @@ impl Planner<'_> {
 
 /// Returns the actions that bring a channel into a state, without changing where it replicates from.
 fn towards(goal: ChannelGoal, seen: &Observation, channel: Option<&Channel>) -> Vec<Action> {
-    let mut actions = if goal == ChannelGoal::RUNNING {
+    // Stopping an applier waits for its commit too.
+    let keeps_applier = matches!(goal, ChannelGoal::Threads { applier: true, .. });
+    let stops_applier = !keeps_applier && channel.is_some_and(|channel| channel.applier);
+    let mut actions = if goal == ChannelGoal::RUNNING || stops_applier {
         unblock_applier(seen)
     } else {
         Vec::new()
