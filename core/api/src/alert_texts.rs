@@ -199,7 +199,8 @@ impl Kind {
                  impossible.",
                 "Fix any error that `SHOW REPLICA STATUS` shows on that server, and run `START REPLICA`. \
                  If that shows no channel, first disable semi-sync there and point it at kingbus, like any \
-                 replica. If it is no longer needed, run `kingbus candidates remove`.",
+                 replica; on MariaDB, add `MASTER_DEMOTE_TO_SLAVE = 1` for a former source. If it is no \
+                 longer needed, run `kingbus candidates remove`.",
             ),
             Kind::CandidateLagging => (
                 "candidate-lagging",

@@ -6,6 +6,7 @@ mod canal;
 mod checks;
 mod commit_path;
 mod discovery;
+mod former_source;
 mod group;
 mod hooks;
 mod impaired;
