@@ -53,8 +53,8 @@ pub fn force_new_cluster(
         // Only this version records that the servers have to confirm the source.
         version = version.max(Version::SIXTH.min(config.supported_version));
     }
+    let expected_voters = expected::after_recovery(applied, version);
     let version = Command::SetClusterVersion(version);
-    let expected_voters = expected::after_recovery(applied);
     let commands = (1..).zip(
         [&version]
             .into_iter()

@@ -50,14 +50,19 @@ impl MembershipHandler<'_> {
             .filter(|id| !applied.members.is_voter(*id))
             .count();
         let expected = full_count(applied) - given_up.saturating_sub(added);
-        if let Some(command) = expectation(applied, expected, after.voters().count()) {
+        if applied.cluster_version >= Version::SIXTH
+            && let Some(command) = expectation(applied, expected, after.voters().count())
+        {
             self.consensus.propose_command(self.node, &command);
         }
     }
 }
 
-/// Returns what a recovery, which leaves one voter, must store.
-pub(crate) fn after_recovery(applied: &Applied) -> Option<Command> {
+/// Returns what a recovery, which leaves one voter and raises the cluster to `version`, must store.
+pub(crate) fn after_recovery(applied: &Applied, version: Version) -> Option<Command> {
+    if version.max(applied.cluster_version) < Version::SIXTH {
+        return None;
+    }
     expectation(applied, full_count(applied), 1)
 }
 
@@ -93,9 +98,28 @@ fn expectation(applied: &Applied, expected: usize, voters: usize) -> Option<Comm
         0
     };
     let is_new = count != applied.catalog.safeguards.expected_voters;
-    (is_new && applied.cluster_version >= Version::SIXTH).then_some(Command::Safeguard {
+    is_new.then_some(Command::Safeguard {
         by: 0,
         number: 0,
         change: SafeguardChange::ExpectVoters(count),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use kingbus_log::members::Member;
+
+    use super::*;
+
+    #[test]
+    fn recovery_that_raises_the_version_records_the_lost_voters() {
+        let voters = (1..=3).map(|id| Member::voter(NodeId(id), format!("kb{id}:7307")));
+        let applied = Applied {
+            cluster_version: Version::FIFTH,
+            members: Members::new(voters.collect()),
+            ..Applied::default()
+        };
+        assert!(after_recovery(&applied, Version::FIFTH).is_none());
+        assert!(after_recovery(&applied, Version::SIXTH).is_some());
+    }
 }
