@@ -59,32 +59,23 @@ impl Topology<'_> {
         seen: Option<&Observation>,
     ) -> Option<Objection> {
         match role {
-            Role::Candidate => self
-                .is_foreign_primary(server, seen?)
-                .then_some(Objection::ForeignPrimary),
+            Role::Candidate => self.objection_to_candidate(server, seen?),
             Role::Source if self.view.is_source(server) => self.objection_to_same_source(server),
             Role::Source if self.view.is_in_maintenance(server) => Some(Objection::Maintenance),
             Role::Source => match seen {
                 Some(seen) => self.objection_to_new_source(server, seen),
-                None => self.has_working_writer().then_some(Objection::Unchecked),
+                None => self.objection_to_unobserved_source(server),
             },
         }
     }
 
-    /// Shards that were split from one backup share their first GTIDs.
-    fn is_foreign_primary(&self, server: &Server, seen: &Observation) -> bool {
+    /// A server without GTIDs is accepted, because it may only have to be set up yet.
+    fn objection_to_candidate(&self, server: &Server, seen: &Observation) -> Option<Objection> {
         let is_known =
             self.view.definition(server).is_some() || Some(seen.uuid) == self.source_uuid();
-        if is_known || !seen.is_writable() {
-            return false;
-        }
-        let was_source = !self.view.applied.executed.of_uuid(seen.uuid).is_empty();
-        let has_own_history = !was_source
-            && !seen.executed.of_uuid(seen.uuid).is_empty()
-            && !self.missing(seen).is_empty();
-        let is_standalone =
-            seen.group.is_none() && seen.channels.as_ref().is_some_and(Vec::is_empty);
-        self.mismatch(server, seen) == Some(Mismatch::Unrelated) || has_own_history && is_standalone
+        let is_unrelated =
+            !seen.executed.is_empty() && self.mismatch(server, seen) == Some(Mismatch::Unrelated);
+        (!is_known && is_unrelated && seen.is_writable()).then_some(Objection::ForeignPrimary)
     }
 
     /// Configuring the source again would vouch for it.
@@ -98,6 +89,17 @@ impl Topology<'_> {
             .then_some(Objection::Reloading)
     }
 
+    /// Configuring it would erase what is recorded against it.
+    fn objection_to_unobserved_source(&self, server: &Server) -> Option<Objection> {
+        if self.view.safeguards().was_reset(server) {
+            Some(Objection::Reloading)
+        } else if !self.missing_tables(server).is_empty() {
+            Some(Objection::MissingTables)
+        } else {
+            self.has_working_writer().then_some(Objection::Unchecked)
+        }
+    }
+
     fn objection_to_new_source(&self, server: &Server, seen: &Observation) -> Option<Objection> {
         let view = self.view;
         let mismatch = self.mismatch(server, seen);
@@ -107,8 +109,12 @@ impl Topology<'_> {
             Some(Mismatch::Unrelated) | None => {}
         }
         let is_alias = Some(seen.uuid) == self.source_uuid();
-        if is_alias || !self.is_source_working() {
+        if is_alias {
             return None;
+        }
+        if !self.is_source_working() {
+            let is_mistake = self.is_own_replica(seen) && self.is_source_waiting();
+            return is_mistake.then_some(Objection::OwnReplica);
         }
         if self.is_own_replica(seen) {
             return Some(Objection::OwnReplica);
@@ -138,12 +144,39 @@ impl Topology<'_> {
             && self.is_source_working()
     }
 
+    /// Whether the source takes writes although ingest is down, as during a lockout or after `source unset`.
+    fn is_source_waiting(&self) -> bool {
+        let view = self.view;
+        if view.source().is_none() {
+            let mut observed = self.servers.values().filter_map(|watch| watch.current());
+            return observed.any(|seen| seen.is_writable() && self.missing(seen).is_empty());
+        }
+        if view.intents.blocks_writes() || view.applied.catalog.distrusts_source() {
+            return false;
+        }
+        match self.source_watch().filter(|_| view.manages_servers()) {
+            Some(watch) => {
+                // A leader that was locked out from the start has only the record.
+                let is_writable = watch.seen.as_ref().map(|seen| seen.is_writable());
+                !watch.is_silent() && is_writable.unwrap_or(view.intents.source.writable)
+            }
+            None => view.applied.catalog.paused && !view.is_source_read_only,
+        }
+    }
+
     fn is_source_working(&self) -> bool {
         let view = self.view;
         let is_writable = match self.source_seen().filter(|_| view.manages_servers()) {
             Some(seen) => seen.is_writable(),
             None => !view.is_source_read_only,
         };
-        is_writable && view.stream != Stream::Down && !view.intents.blocks_writes()
+        let answers_during_pause = view.applied.catalog.paused
+            && !view.applied.catalog.distrusts_source()
+            && view.manages_servers()
+            && self
+                .source_watch()
+                .is_some_and(|watch| watch.current().is_some());
+        let is_alive = view.stream != Stream::Down || answers_during_pause;
+        is_writable && is_alive && !view.intents.blocks_writes()
     }
 }

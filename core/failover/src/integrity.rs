@@ -19,7 +19,7 @@ use crate::view::Stream;
 pub(crate) enum Mismatch {
     /// It has the source's address, but is another server and does not have the source's data.
     Replaced,
-    /// It has transactions, and none of them is this stream's.
+    /// It has transactions, and none of them is this stream's; or it is the primary of another replica set.
     Unrelated,
     /// It was emptied or its GTIDs were reset, and it has not replicated since.
     Reloading,
@@ -62,6 +62,8 @@ impl Topology<'_> {
             Some(Mismatch::Unrelated)
         } else if is_source {
             None
+        } else if self.is_foreign_primary(server, seen) {
+            Some(Mismatch::Unrelated)
         } else if self.quarantine(server, seen) == Some(Quarantine::Reset) {
             Some(Mismatch::Reloading)
         } else {
@@ -126,10 +128,39 @@ impl Topology<'_> {
             && self
                 .source_uuid()
                 .is_none_or(|uuid| stored.of_uuid(uuid) == *stored);
+        !may_be_first_source && !self.is_attached(seen)
+    }
+
+    /// Recognizes the primaries that their GTIDs alone do not give away: one that logs none, and a shard that
+    /// was split from the same backup. The latter looks like a candidate that somebody has detached and
+    /// written to, so it counts only if it has never been seen to belong here.
+    fn is_foreign_primary(&self, server: &Server, seen: &Observation) -> bool {
+        let view = self.view;
+        if !seen.is_writable() || view.intents.demoted(server).is_some() || self.is_attached(seen) {
+            return false;
+        }
+        let logs_gtids = seen.is_on("log_bin") && (seen.is_mariadb() || seen.is_on("gtid_mode"));
+        if !logs_gtids && seen.executed.is_empty() {
+            return true;
+        }
+        let is_new = view.definition(server).is_none() || view.safeguards().is_new(server);
+        let is_standalone = seen.group.is_none()
+            && seen.channels.is_some()
+            && self.own_channel(server, seen).is_none();
+        is_new && is_standalone && self.has_own_history(seen)
+    }
+
+    fn has_own_history(&self, seen: &Observation) -> bool {
+        let was_source = !self.view.applied.executed.of_uuid(seen.uuid).is_empty();
+        !was_source
+            && Some(seen.uuid) != self.source_uuid()
+            && !seen.executed.of_uuid(seen.uuid).is_empty()
+            && !self.missing(seen).is_empty()
+    }
+
+    fn is_attached(&self, seen: &Observation) -> bool {
         let mut channels = seen.channels.iter().flatten();
-        let is_attached =
-            channels.any(|channel| self.is_from_store(channel) || self.is_direct(channel));
-        !may_be_first_source && !is_attached
+        channels.any(|channel| self.is_from_store(channel) || self.is_direct(channel))
     }
 
     /// Returns what the next leader must know about a server, which it could not tell from an observation.
@@ -142,10 +173,16 @@ impl Topology<'_> {
         let was_reset = match recorded {
             Some(Quarantine::Reset) => true,
             Some(Quarantine::Diverged(gtid)) => !seen.has_gtid(gtid) && !may_have_truncated(seen),
-            Some(Quarantine::AccountLost) | None => false,
+            Some(Quarantine::AccountLost | Quarantine::New) | None => false,
         };
         if (was_reset || watch.was_reset) && !self.is_replicating(server, seen) {
             return Some(Quarantine::Reset);
+        }
+        if recorded == Some(Quarantine::New)
+            && self.has_own_history(seen)
+            && !self.is_attached(seen)
+        {
+            return recorded;
         }
         let (tsid, _, gno) = watch.errant.ranges().last()?;
         match recorded {

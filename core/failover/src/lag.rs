@@ -12,6 +12,7 @@ use kingbus_base::types::{TICK_MS, Tick};
 use kingbus_log::state::failover_state::Server;
 use serde::Serialize;
 
+use crate::integrity::Mismatch;
 use crate::reconciler::Reconciler;
 use crate::servers::Watch;
 use crate::topology::Topology;
@@ -78,6 +79,17 @@ impl LagMonitor {
 
     pub fn status(&self, reconciler: &Reconciler, view: &View<'_>) -> Vec<CandidateLag> {
         let topology = reconciler.topology(view);
+        let unrelated = topology
+            .servers
+            .iter()
+            .filter(|(server, watch)| {
+                watch.mismatch == Some(Mismatch::Unrelated) && !view.is_source(server)
+            })
+            .map(|(server, _)| CandidateLag {
+                server: server.to_string(),
+                replicating: false,
+                lag_ms: None,
+            });
         candidates(topology)
             .map(|(server, watch)| CandidateLag {
                 server: server.to_string(),
@@ -85,6 +97,7 @@ impl LagMonitor {
                     && stop_reason(topology, server, watch).is_none(),
                 lag_ms: self.lag_ms(topology, watch),
             })
+            .chain(unrelated)
             .collect()
     }
 

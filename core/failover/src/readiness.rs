@@ -163,6 +163,15 @@ pub(crate) fn mismatches(topology: Topology<'_>) -> impl Iterator<Item = (Kind, 
         if view.is_source(server) != (mismatch == Mismatch::Replaced) {
             return None;
         }
+        let is_writable = watch.current().is_some_and(|seen| seen.is_writable());
+        if mismatch == Mismatch::Unrelated && is_writable && topology.awaits_fence(server) {
+            let text = format!(
+                "The former source {server} is writable, and has no transaction in common with this stream, \
+                 so kingbus does not fence it. If it was emptied, keep applications away and reload it. If \
+                 its address now belongs to another server, run `kingbus candidates remove {server}`."
+            );
+            return Some((Kind::MultipleWritable, server.to_string(), text));
+        }
         let kind = match mismatch {
             Mismatch::Replaced => Kind::NoWritable,
             Mismatch::Unrelated | Mismatch::Reloading | Mismatch::MissingTables => {

@@ -78,6 +78,7 @@ fn slow_new_leader_remembers_a_missing_table() {
     set.servers[0].kill();
     set.cluster.nodes[leader].kill();
     set.cluster.nodes[leader].start();
+    set.cluster.wait_serving();
     set.wait_alert("no-successor", "No candidate is usable");
     assert_contains(&set.source_fails(&["switch"]), &["shop.older"]);
     assert!(set.servers[1].is_read_only());
@@ -193,11 +194,41 @@ fn mistakes_do_no_harm(version: Version) {
         &refusal(&set, "set", candidate),
         &["is a replica of kingbus"],
     );
+    set.source(&["pause"]);
+    assert_contains(
+        &refusal(&set, "set", candidate),
+        &["is a replica of kingbus"],
+    );
+    set.source(&["resume"]);
+    set.wait_ready(1);
+
+    let no_gtids = if version.is_mariadb() {
+        "--skip-log-bin"
+    } else {
+        "--gtid-mode=OFF"
+    };
+    let stock = versions.start_candidate(&set.scratch, "stock", &[no_gtids]);
+    stock.run(&[&format!("GRANT ALL ON *.* TO '{REPL}'@'%'")]);
+    let address = format!("127.0.0.1:{}", stock.port());
+    set.source(&["add", &address, "--user", REPL]);
+    if version.is_mariadb() {
+        set.wait_status("it cannot be checked", |status| {
+            status.to_string().contains("error 1381").then_some(())
+        });
+    } else {
+        set.wait_alert("candidate-incomplete", "may be another primary");
+    }
+    assert!(!stock.is_read_only());
+    set.source(&["remove", &address]);
+    drop(stock);
 
     let other = versions.start_candidate(&set.scratch, "other", &[]);
     other.run(&[&format!("GRANT ALL ON *.* TO '{REPL}'@'%'")]);
     assert_contains(&refusal(&set, "add", &other), &["another replica set"]);
     assert_contains(&refusal(&set, "set", &other), &["Check the address"]);
+    set.source(&["pause"]);
+    assert_contains(&refusal(&set, "set", &other), &["Check the address"]);
+    set.source(&["resume"]);
     let port = other.port().to_string();
     set.source(&[
         "add",
@@ -209,7 +240,7 @@ fn mistakes_do_no_harm(version: Version) {
         REPL,
         "--force",
     ]);
-    set.wait_alert("candidate-incomplete", "no transaction in common");
+    set.wait_alert("candidate-incomplete", "may be another primary");
 
     source.run(&[
         "SET sql_log_bin = 0",

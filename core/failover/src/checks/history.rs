@@ -88,8 +88,8 @@ pub(crate) fn mismatch_blocker(
         Mismatch::Unrelated => (
             CheckCode::WrongServer,
             format!(
-                "Has no transaction in common with this stream, so kingbus does not change it. If the \
-                 address is wrong, run `kingbus candidates remove {server}`."
+                "Does not replicate from this stream and may be another primary, so kingbus does not change \
+                 it. If the address is wrong, run `kingbus candidates remove {server}`."
             ),
         ),
         Mismatch::Reloading => (

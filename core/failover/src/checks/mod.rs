@@ -145,7 +145,7 @@ pub(crate) fn candidate(topology: Topology<'_>, server: &Server) -> Checks {
         checker.checks.forbid(CheckCode::Version, text);
         return checker.checks;
     }
-    if Some(seen.uuid) == topology.source_uuid() {
+    if topology.view.source().is_some() && Some(seen.uuid) == topology.source_uuid() {
         let text = "Has the server_uuid of the source. If this is another address of the source, remove it \
                     with `kingbus candidates remove`. A copy of the source needs a server_uuid of its own.";
         checker.checks.forbid(
@@ -164,6 +164,7 @@ pub(crate) fn candidate(topology: Topology<'_>, server: &Server) -> Checks {
             .blockers
             .push(mismatch_blocker(topology, server, mismatch));
         if mismatch == Mismatch::Unrelated {
+            checker.binlog();
             return checker.checks;
         }
     }

@@ -1,12 +1,12 @@
 //! Tests what counts as evidence against a server, or against a recovered log.
 
+use kingbus_log::state::safeguards::Quarantine;
 use kingbus_source::{Failure, Misconfiguration};
 
 use super::*;
 use crate::admission::{Objection, Role};
 use crate::choice::Problem;
 use crate::integrity::Mismatch::{self, MissingTables, Reloading, Unrelated};
-use crate::mysql::ObjectName;
 
 #[test]
 fn candidate_is_ruled_out_only_on_evidence() {
@@ -15,6 +15,30 @@ fn candidate_is_ruled_out_only_on_evidence() {
         ("stopped", |set| set.see(2, detach), None),
         ("unrelated", |set| set.see(2, unrelated), Some(Unrelated)),
         ("emptied", |set| set.see(2, empty), Some(Reloading)),
+        (
+            "a primary without GTIDs",
+            |set| {
+                set.forget(2);
+                set.see(2, without_gtids);
+            },
+            Some(Unrelated),
+        ),
+        (
+            "a shard that was added unchecked",
+            |set| {
+                record(set, Quarantine::New);
+                set.see(2, shard);
+            },
+            Some(Unrelated),
+        ),
+        (
+            "a known candidate that was detached and written to",
+            |set| {
+                set.forget(2);
+                set.see(2, shard);
+            },
+            None,
+        ),
         ("loading", |set| set.see(2, loading), Some(Reloading)),
         (
             "empty from the start",
@@ -263,10 +287,87 @@ fn working_source_is_not_left_for_a_server_that_delivers_nothing() {
         ),
         ("down", |set| lose(set, 2), Some(Objection::Unchecked)),
         ("promoted by hand", |set| set.see(2, promote), None),
+        ("the source is down", lose_source, None),
         (
-            "the source is down",
+            "the source is locked out",
             |set| set.node.stream = Stream::Down,
+            Some(Objection::OwnReplica),
+        ),
+        (
+            "a new leader is locked out",
+            |set| {
+                set.node.stream = Stream::Down;
+                set.forget(1);
+                set.visit(1, VisitResult::interrupted(true, ""));
+            },
+            Some(Objection::OwnReplica),
+        ),
+        (
+            "unrelated, during a pause",
+            |set| {
+                pause(set);
+                set.see(2, unrelated);
+            },
+            Some(Objection::MissingTransactions),
+        ),
+        (
+            "down, during a pause",
+            |set| {
+                pause(set);
+                lose(set, 2);
+            },
+            Some(Objection::Unchecked),
+        ),
+        (
+            "not promoted yet, during a pause after the source has died",
+            |set| {
+                pause(set);
+                lose_source(set);
+                set.see(2, detach);
+            },
             None,
+        ),
+        (
+            "our replica, after the source was unset",
+            |set| {
+                set.node.stream = Stream::Down;
+                set.node.applied.catalog.source = None;
+                set.see(3, promote);
+            },
+            Some(Objection::OwnReplica),
+        ),
+        (
+            "paused, without candidates",
+            |set| {
+                pause(set);
+                set.node.applied.catalog.failover_state.candidates.clear();
+            },
+            Some(Objection::OwnReplica),
+        ),
+        (
+            "both are down",
+            |set| {
+                lose_source(set);
+                lose(set, 2);
+            },
+            None,
+        ),
+        (
+            "both are down, and it was being reloaded",
+            |set| {
+                lose_source(set);
+                record(set, Quarantine::Reset);
+            },
+            Some(Objection::Reloading),
+        ),
+        (
+            "both are down, and it was missing a table",
+            |set| {
+                lose_source(set);
+                lose(set, 2);
+                record_missing_table(set);
+            },
+            Some(Objection::MissingTables),
         ),
         ("the source is read-only", |set| set.see(1, detach), None),
         (
@@ -289,18 +390,54 @@ fn primary_of_another_replica_set_is_no_candidate() {
         ("empty", |set| set.see(2, empty), false),
         ("errant", |set| set.see(2, errant), false),
         ("unrelated", |set| set.see(2, unrelated), true),
+        ("split from the same backup", |set| set.see(2, shard), true),
         (
-            "split from the same backup",
+            "a shard with a channel to its co-primary",
             |set| {
                 set.see(2, |seen| {
-                    unrelated(seen);
-                    seen.executed.union(&gtids(1, 5));
+                    shard(seen);
+                    seen.channels = Some(vec![Channel {
+                        source_uuid: Some(uuid(8)),
+                        ..Channel::default()
+                    }]);
+                })
+            },
+            true,
+        ),
+        ("without GTIDs", |set| set.see(2, without_gtids), false),
+    ];
+    check(cases, |set| objection(set, Role::Candidate, 9).is_some());
+}
+
+#[test]
+fn candidate_stays_new_while_it_may_belong_elsewhere() {
+    let cases: &[Case<bool>] = &[
+        ("a replica", |_| {}, false),
+        ("stopped", |set| set.see(2, detach), false),
+        ("a shard", |set| set.see(2, shard), true),
+        (
+            "a shard that has restarted read-only",
+            |set| {
+                set.see(2, |seen| {
+                    shard(seen);
+                    seen.variables
+                        .insert("read_only".to_owned(), "ON".to_owned());
                 })
             },
             true,
         ),
     ];
-    check(cases, |set| objection(set, Role::Candidate, 9).is_some());
+    check(cases, |set| {
+        let safeguards = &mut set.node.applied.catalog.safeguards;
+        safeguards.quarantined.insert(db(2), Quarantine::New);
+        set.reconciler
+            .servers
+            .get_mut(&db(2))
+            .expect("watched")
+            .was_reset = false;
+        set.ask(|topology| topology.quarantine(&db(2), topology.current(&db(2))?))
+            == Some(Quarantine::New)
+    });
 }
 
 #[test]
@@ -352,13 +489,26 @@ fn lose(set: &mut Fixture, id: u8) {
     set.visit(id, VisitResult::interrupted(false, ""));
 }
 
+fn pause(set: &mut Fixture) {
+    set.node.stream = Stream::Down;
+    set.node.applied.catalog.paused = true;
+}
+
+fn lose_source(set: &mut Fixture) {
+    set.node.stream = Stream::Down;
+    set.visit(1, VisitResult::interrupted(false, ""));
+}
+
 fn record_divergence(set: &mut Fixture) {
     set.see(2, errant);
     let reason = set.ask(|topology| topology.quarantine(&db(2), topology.current(&db(2))?));
+    record(set, reason.expect("it has diverged"));
+}
+
+/// Leaves only this in the log about db2, as an earlier leader would.
+fn record(set: &mut Fixture, reason: Quarantine) {
     let safeguards = &mut set.node.applied.catalog.safeguards;
-    safeguards
-        .quarantined
-        .insert(db(2), reason.expect("it has diverged"));
+    safeguards.quarantined.insert(db(2), reason);
     set.forget(2);
 }
 
@@ -369,35 +519,16 @@ fn record_missing_table(set: &mut Fixture) {
         .insert(db(2), vec!["shop.orders".to_owned()]);
 }
 
-/// Lists the source and db2 once for each entry, which says whether db2 has the source's table.
-fn compare(set: &mut Fixture, privilege: &str, rounds: &[bool]) {
-    let table = ObjectName {
-        database: "shop".to_owned(),
-        table: Some("orders".to_owned()),
-    };
-    for has_table in rounds {
-        let stored = set.node.applied.executed.clone();
-        set.see(1, |seen| {
-            promote(seen);
-            seen.executed = stored;
-            seen.objects = Some([table.clone()].into());
-        });
-        set.see(2, |seen| {
-            seen.privileges = [privilege.to_owned()].into();
-            seen.objects = Some(has_table.then(|| table.clone()).into_iter().collect());
-        });
-    }
+fn shard(seen: &mut Observation) {
+    unrelated(seen);
+    seen.executed.union(&gtids(1, 5));
 }
 
-fn unrelated(seen: &mut Observation) {
+fn without_gtids(seen: &mut Observation) {
     promote(seen);
-    seen.executed = gtids(2, 7);
-}
-
-fn empty(seen: &mut Observation) {
-    promote(seen);
-    seen.uuid = uuid(9);
     seen.executed = GtidSet::new();
+    seen.variables
+        .insert("gtid_mode".to_owned(), "OFF".to_owned());
 }
 
 fn loading(seen: &mut Observation) {

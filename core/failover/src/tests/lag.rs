@@ -1,4 +1,4 @@
-//! Tests what a new leader knows of a stopped candidate.
+//! Tests what is reported of a candidate that does not replicate.
 
 use kingbus_api::alert::Kind;
 
@@ -38,4 +38,13 @@ fn election_does_not_restart_the_grace_of_a_stopped_candidate() {
             .iter()
             .any(|(kind, ..)| *kind == Kind::CandidateNotReplicating)
     });
+}
+
+#[test]
+fn unrelated_candidate_keeps_its_metrics() {
+    let mut set = Fixture::new();
+    set.see(2, unrelated);
+    let all = LagMonitor::default().status(&set.reconciler, &set.node.view());
+    let lag = all.iter().find(|lag| lag.server == "db2:3306");
+    assert!(lag.is_some_and(|lag| !lag.replicating), "{all:?}");
 }

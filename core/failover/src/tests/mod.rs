@@ -14,7 +14,7 @@ use kingbus_log::state::catalog::{Identity, SourceDefinition, Start};
 use kingbus_log::state::failover_state::{Candidate, Server};
 use kingbus_log::state::intents::{Demoted, Intents};
 
-use crate::mysql::{Channel, Observation, VisitResult};
+use crate::mysql::{Channel, ObjectName, Observation, VisitResult};
 use crate::reconciler::Reconciler;
 use crate::servers::Running;
 use crate::topology::Topology;
@@ -190,6 +190,26 @@ fn check<T: PartialEq + std::fmt::Debug>(cases: &[Case<T>], question: impl Fn(&m
     }
 }
 
+/// Lists the source and db2 once for each entry, which says whether db2 has the source's table.
+fn compare(set: &mut Fixture, privilege: &str, rounds: &[bool]) {
+    let table = ObjectName {
+        database: "shop".to_owned(),
+        table: Some("orders".to_owned()),
+    };
+    for has_table in rounds {
+        let stored = set.node.applied.executed.clone();
+        set.see(1, |seen| {
+            promote(seen);
+            seen.executed = stored;
+            seen.objects = Some([table.clone()].into());
+        });
+        set.see(2, |seen| {
+            seen.privileges = [privilege.to_owned()].into();
+            seen.objects = Some(has_table.then(|| table.clone()).into_iter().collect());
+        });
+    }
+}
+
 fn detach(seen: &mut Observation) {
     seen.channels = Some(Vec::new());
 }
@@ -199,6 +219,17 @@ fn promote(seen: &mut Observation) {
     for name in ["read_only", "super_read_only"] {
         seen.variables.insert(name.to_owned(), "OFF".to_owned());
     }
+}
+
+fn unrelated(seen: &mut Observation) {
+    promote(seen);
+    seen.executed = gtids(2, 7);
+}
+
+fn empty(seen: &mut Observation) {
+    promote(seen);
+    seen.uuid = uuid(9);
+    seen.executed = GtidSet::new();
 }
 
 fn definition(id: u8) -> SourceDefinition {

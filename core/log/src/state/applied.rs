@@ -12,7 +12,6 @@ use serde::{Deserialize, Serialize};
 use super::base::Base;
 use super::catalog::{Catalog, Command};
 use super::commit_times::CommitTimes;
-use super::failover_state::FailoverChange;
 use super::index::{BinlogFile, ChunkRow, Content, IndexOp};
 use super::meta::{Change, Meta};
 use super::schemas::{StoredSchemas, Tracking};
@@ -357,12 +356,10 @@ impl Applied {
             Command::Account { by, number, change } => {
                 self.catalog.accounts.change(*by, *number, change);
             }
-            Command::ChangeFailover { change, .. } => {
-                self.catalog.failover_state.change(change);
-                if let FailoverChange::Remove(server) = change {
-                    self.catalog.safeguards.forget(server);
-                }
+            Command::ChangeFailover { change, .. } if self.cluster_version >= Version::SIXTH => {
+                self.catalog.change_failover_with_safeguards(change)
             }
+            Command::ChangeFailover { change, .. } => self.catalog.failover_state.change(change),
             Command::Safeguard { change, .. } => self.catalog.change_safeguard(change),
             Command::SetIntents(intents) => {
                 self.catalog.failover_state.switch = None;

@@ -7,7 +7,7 @@ use kingbus_binlog::gtid::Gtid;
 use serde::{Deserialize, Serialize};
 
 use super::catalog::{Catalog, SourceDefinition};
-use super::failover_state::Server;
+use super::failover_state::{FailoverChange, Server};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Safeguards {
@@ -35,6 +35,8 @@ pub enum Quarantine {
     Reset,
     /// It is the source, and has rejected the account ever since it returned from an outage.
     AccountLost,
+    /// It has been added as a candidate, and has not yet been seen to belong to this stream.
+    New,
 }
 
 /// It is stored as it is, so new variants go at the end.
@@ -55,6 +57,10 @@ impl Safeguards {
 
     pub fn has_lost_account(&self, server: &Server) -> bool {
         self.quarantined.get(server) == Some(&Quarantine::AccountLost)
+    }
+
+    pub fn is_new(&self, server: &Server) -> bool {
+        self.quarantined.get(server) == Some(&Quarantine::New)
     }
 
     pub fn missing_tables(&self, server: &Server) -> &[String] {
@@ -80,9 +86,29 @@ impl Safeguards {
 }
 
 impl Catalog {
+    /// Marks the servers that a change adds. Not every way of adding one can check it first.
+    pub(super) fn change_failover_with_safeguards(&mut self, change: &FailoverChange) {
+        let known = self.servers();
+        self.failover_state.change(change);
+        let added = self
+            .servers()
+            .into_iter()
+            .filter(|server| !known.contains(server));
+        for server in added.filter(|server| !server.is_service()) {
+            self.change_safeguard(&SafeguardChange::Quarantine(server, Some(Quarantine::New)));
+        }
+        if let FailoverChange::Remove(server) = change {
+            self.safeguards.forget(server);
+        }
+    }
+
+    fn servers(&self) -> Vec<Server> {
+        self.definitions().map(SourceDefinition::server).collect()
+    }
+
     /// Each change of a list drops the servers that are no longer known, which bounds it.
     pub(super) fn change_safeguard(&mut self, change: &SafeguardChange) {
-        let known: Vec<Server> = self.definitions().map(SourceDefinition::server).collect();
+        let known = self.servers();
         let source = self.source.as_ref().map(SourceDefinition::server);
         let safeguards = &mut self.safeguards;
         match change {

@@ -93,7 +93,7 @@ impl Port {
             }
             ErrorCode::Rejected | ErrorCode::Unavailable if strict => {
                 // The client would skip this check too, when it stores the settings anyway.
-                if code == ErrorCode::Unavailable && role == Role::Source && replaces_working {
+                if code == ErrorCode::Rejected || role == Role::Source {
                     self.admit(new, role).await?;
                 }
                 Err(node_refusal(Refusal::unavailable(text)))
