@@ -180,6 +180,11 @@ impl Record {
             comparison(reconciler.chooser(view), &operation.to)
         };
         let topology = reconciler.topology(view);
+        let mut loss = Loss::of(view, operation);
+        // The server that has the source's address may not have its semi-sync settings.
+        if topology.is_source_replaced() || view.applied.catalog.is_source_possibly_empty() {
+            loss = loss.max(Loss::Discarded);
+        }
         let cause = if topology.is_source_replaced() {
             "the source was emptied or replaced by another server"
         } else {
@@ -199,7 +204,7 @@ impl Record {
             },
             cause,
             choice,
-            loss: Loss::of(view, operation),
+            loss,
             started: view.now,
             writes_stopped: outage_start(topology, problem),
             writes_resumed: None,
@@ -262,7 +267,11 @@ impl Record {
     fn has_ended(&self, view: &View<'_>) -> bool {
         let intents = view.intents;
         let Some(operation) = &intents.operation else {
-            return intents.promotion.is_none();
+            // A node that catches up can skip from one promotion to a later one.
+            return intents
+                .promotion
+                .as_ref()
+                .is_none_or(|promotion| promotion.origin.is_some() && promotion.id > self.id);
         };
         let is_fallback =
             operation.origin == self.from && view.source().as_ref() != Some(&self.from);

@@ -116,11 +116,13 @@ impl Workload for Checks {
                 self.writes.forget_observations(node);
                 self.observations[node] = Default::default();
             }
-            Effect::Event(Event::FailoverSummary { text, .. }) if leader(env) == Some(node) => {
+            Effect::Event(Event::FailoverSummary { text, .. }) => {
                 env.note(Note::Text(format!("node {}: {text}", node_id(node))));
                 let is_of_promotion = text.starts_with("Source change");
                 env.probes.hit_if(is_of_promotion, "summary_of_a_promotion");
-                self.summaries.check(env, &self.facts, text)?;
+                if leader(env) == Some(node) {
+                    self.summaries.check(env, &self.facts, text)?;
+                }
             }
             Effect::Event(Event::SourceError(text) | Event::Failover { text, .. }) => {
                 env.note(Note::Text(format!("node {}: {text}", node_id(node))))
