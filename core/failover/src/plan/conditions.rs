@@ -110,6 +110,13 @@ pub(crate) fn target_need(
     }
 }
 
+/// Whether a planned switchover still has to learn if its target has the source's tables.
+pub(crate) fn awaits_tables(topology: Topology<'_>, operation: &Operation) -> bool {
+    let is_planned =
+        operation.promotes && !operation.force && topology.view.intents.promotion.is_none();
+    is_planned && topology.is_comparing_tables(&operation.to)
+}
+
 /// Returns all that the source is known to have committed.
 pub(crate) fn latest_gtids(topology: Topology<'_>) -> GtidSet {
     let mut latest = topology.view.applied.executed.clone();

@@ -136,6 +136,7 @@ impl Planner<'_> {
             _ if self.is_awaited(server) => (self.step_ms() / 10).clamp(URGENT_MS, ALERT_MS),
             Reach::Silent(_) if self.view.intents.demoted(server).is_some() => ALERT_MS,
             _ if self.is_alert() || self.topology().awaits_fence(server) => ALERT_MS,
+            _ if self.has_dry_run() => ALERT_MS,
             _ => CALM_MS,
         };
         self.view.ms_since(watch.finished_at) >= pause_ms
@@ -170,6 +171,13 @@ impl Planner<'_> {
         let awaits_promotion =
             view.policy().after_ms.is_some() && self.chooser().problem().is_some();
         is_down || awaits_promotion || intents.operation.is_some() || intents.promotion.is_some()
+    }
+
+    fn has_dry_run(&self) -> bool {
+        self.state
+            .request
+            .as_ref()
+            .is_some_and(|request| request.switchover.is_dry_run)
     }
 
     pub(super) fn details(&self, server: &Server) -> Details {
@@ -214,11 +222,7 @@ impl Planner<'_> {
             .operation
             .as_ref()
             .is_some_and(|one| is_preparing(one.cause, one.phase))
-            || self
-                .state
-                .request
-                .as_ref()
-                .is_some_and(|one| one.switchover.is_dry_run);
+            || self.has_dry_run();
         let seen = self.topology().current(server);
         match intents.demoted(server) {
             Some(_) => seen.is_none_or(|seen| seen.is_writable() || seen.waiting_commits() > 0),

@@ -7,7 +7,7 @@ use kingbus_log::state::intents::{Cause, Operation, Phase, Stage};
 use tracing::debug;
 
 use super::Planner;
-use super::conditions::{TargetNeed, latest_gtids, target_need};
+use super::conditions::{TargetNeed, awaits_tables, latest_gtids, target_need};
 use super::operation::{Outcome, STALL_MS_MAX, Setback, before_hook};
 use super::replication::unblock_applier;
 use crate::hooks::HOOK_TIMEOUT_MS;
@@ -105,16 +105,10 @@ impl Planner<'_> {
         let step_ms = self.step_ms();
         let is_near = is_following && self.state.progress.pace.is_near(self.view, step_ms)
             || injected(Bug::WritesStoppedEarly);
-        Ok(is_near && is_source_idle && !awaits_hook && !self.awaits_tables(operation))
-    }
-
-    fn awaits_tables(&self, operation: &Operation) -> bool {
-        let is_planned =
-            operation.promotes && !operation.force && self.view.intents.promotion.is_none();
-        is_planned
-            && self.step_ms() < COMPARISON_MS_MAX
-            && self.topology().is_comparing_tables(&operation.to)
-            && !injected(Bug::WritesStoppedEarly)
+        let is_comparing = step_ms < COMPARISON_MS_MAX
+            && awaits_tables(self.topology(), operation)
+            && !injected(Bug::WritesStoppedEarly);
+        Ok(is_near && is_source_idle && !awaits_hook && !is_comparing)
     }
 
     fn log_wait_for_hook(&mut self) {

@@ -5,7 +5,7 @@ use kingbus_log::state::intents::Operation;
 use tracing::debug;
 
 use super::Planner;
-
+use super::conditions::awaits_tables;
 use crate::checks;
 use crate::choice::Verdict;
 use crate::precautions::busy;
@@ -85,11 +85,15 @@ impl Planner<'_> {
                 .problem()
                 .is_some_and(|_| self.view.stream == Stream::Down)
             || self.view.applied.catalog.paused;
-        if !(is_checked && is_clear) && self.view.ms_since(request.at) < CHECK_MS_MAX {
+        let may_wait = self.view.ms_since(request.at) < CHECK_MS_MAX;
+        if !(is_checked && is_clear) && may_wait {
             return None;
         }
         match self.chooser().requested(&request.switchover) {
             Ok(operation) if request.switchover.is_dry_run => {
+                if may_wait && awaits_tables(topology, &operation) {
+                    return None;
+                }
                 let seen = topology.current(&source).filter(|_| !operation.force);
                 let text = seen.and_then(|seen| busy(seen));
                 let text = text.map(|text| format!("The source is busy: {text}"));

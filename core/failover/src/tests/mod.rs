@@ -1,6 +1,7 @@
 //! Asks the reconciler's questions about a source and two candidates, whose state each test sets.
 
 mod conditions;
+mod dry_run;
 mod integrity;
 mod lag;
 mod reports;
