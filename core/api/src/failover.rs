@@ -151,6 +151,7 @@ string_enum! {
         Reloading = "reloading",
         MissingTables = "missing_tables",
         Maintenance = "maintenance",
+        UnpersistedRole = "unpersisted_role",
     }
 }
 

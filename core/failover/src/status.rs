@@ -79,6 +79,7 @@ impl Reconciler {
             .source_warnings
             .extend(source.into_iter().flat_map(|seen| checks::unchecked(seen)));
         status.source_warnings.extend(feeding_channel(topology));
+        status.source_warnings.extend(unpersisted_role(view));
         status
             .source_warnings
             .extend(readiness::unfenced_sources(topology));
@@ -152,6 +153,16 @@ fn current_fence(topology: Topology<'_>, demoted: &Demoted) -> Fence {
         Fence::SemiSync if seen.semi_sync().is_none() && !seen.is_on("offline_mode") => Fence::None,
         Fence::None | Fence::SemiSync | Fence::Hook => demoted.fence,
     }
+}
+
+/// Returns a warning until the role that `--promote` has removed is persisted again.
+fn unpersisted_role(view: &View<'_>) -> Option<Check> {
+    view.applied.catalog.is_restoring_role().then(|| Check {
+        code: CheckCode::UnpersistedRole,
+        text: "The source may restart read-only, because kingbus has not been able to persist its role yet."
+            .to_owned(),
+        forceable: true,
+    })
 }
 
 /// Returns a warning about a channel that feeds the source, because no fence stops an applier.

@@ -4,11 +4,13 @@
 use kingbus_base::sealed::Sealed;
 use kingbus_base::types::{Index, SegmentId, Span};
 use kingbus_base::version::Version;
+use kingbus_binlog::gtid::Uuid;
 use kingbus_log::state::applied::Applied;
-use kingbus_log::state::catalog::{Command, SourceDefinition, Start};
+use kingbus_log::state::catalog::{Command, Identity, SourceDefinition, Start};
 use kingbus_log::state::consumers::{CONSUMERS_MAX, Consumer, ConsumerChange};
 use kingbus_log::state::failover_state::{CANDIDATES_MAX, Candidate, FailoverChange, Switch};
 use kingbus_log::state::meta::Meta;
+use kingbus_log::state::safeguards::SafeguardChange;
 use kingbus_log::state::schemas::NewSchemas;
 use raft::eraftpb::Entry;
 
@@ -165,4 +167,69 @@ fn servers_of_a_service_are_candidates_up_to_the_bound_and_go_with_it() {
         [1, 2, 3, 4].map(count_after),
         [1, CANDIDATES_MAX, CANDIDATES_MAX, 0]
     );
+}
+
+#[test]
+fn only_a_server_that_was_unknown_is_marked_as_new() {
+    let service = server("_mysql._tcp.test", 0);
+    let add = |definition| {
+        FailoverChange::Add(Box::new(Candidate {
+            definition,
+            priority: 0,
+            named_by: None,
+        }))
+    };
+    let source = Command::SetSource {
+        by: 1,
+        number: 1,
+        definition: Some(server("db", 1)),
+    };
+    let changes = [
+        add(server("db", 1)),
+        add(server("db", 2)),
+        add(service.clone()),
+        FailoverChange::Resolved(service.server(), vec![(server("db", 3).server(), 0)]),
+    ];
+    let changes = changes.map(|change| Command::ChangeFailover {
+        by: 1,
+        number: 1,
+        change,
+    });
+    let safeguards = after([source].into_iter().chain(changes))
+        .catalog
+        .safeguards;
+    let is_new = |port| safeguards.is_new(&server("db", port).server());
+    assert_eq!([1, 2, 3].map(is_new), [false, true, true]);
+    assert!(!safeguards.is_new(&service.server()));
+}
+
+#[test]
+fn unpersisted_role_is_remembered_until_another_server_is_the_source() {
+    let set_source = |definition| Command::SetSource {
+        by: 1,
+        number: 1,
+        definition,
+    };
+    let identify = |id| {
+        Command::Identify(Identity {
+            server_uuid: Uuid([id; 16]),
+            ..Identity::default()
+        })
+    };
+    for id in [1, 2] {
+        let unpersist = Command::Safeguard {
+            by: 0,
+            number: 0,
+            change: SafeguardChange::RoleUnpersisted(true),
+        };
+        let commands = [
+            set_source(Some(server("db", 1))),
+            identify(1),
+            unpersist,
+            set_source(None),
+            set_source(Some(server("10.0.0.1", 1))),
+            identify(id),
+        ];
+        assert_eq!(after(commands).catalog.is_restoring_role(), id == 1);
+    }
 }

@@ -424,11 +424,16 @@ impl Planner<'_> {
         match rejected {
             _ if actions.is_empty() || !is_ours => self.intents().promotion = None,
             Some((_, error)) => {
+                let role = if self.leaves_role_to_options() {
+                    "Reset its persisted read_only and super_read_only"
+                } else {
+                    "Persist read_only = OFF"
+                };
                 let intents = self.intents();
                 intents.promotion = None;
                 intents.set_failure(&format!(
-                    "{source} is the source and accepts writes, but {error}. Persist read_only = OFF and \
-                     remove its replication channel manually."
+                    "{source} is the source and accepts writes, but {error}. {role}, and remove its \
+                     replication channel manually."
                 ));
             }
             None => self.change(source, seen, actions),

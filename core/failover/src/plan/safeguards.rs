@@ -63,7 +63,10 @@ impl Planner<'_> {
 
     /// Removes the source's persisted role under `--promote`, and restores it when that policy ends.
     pub(super) fn align_persisted_role(&mut self, source: &Server, seen: &Observation) {
-        let may_persist = seen.group.is_none() && seen.has(Privilege::SystemVariablesAdmin);
+        let identity = self.view.applied.catalog.identity.as_ref();
+        let may_persist = identity.is_some_and(|identity| identity.server_uuid == seen.uuid)
+            && seen.group.is_none()
+            && seen.has(Privilege::SystemVariablesAdmin);
         let Some(persisted) = seen
             .persisted_read_only()
             .filter(|_| may_persist && seen.is_writable())

@@ -1,7 +1,8 @@
 //! Tests that the status, the alerts and the summaries do not mislead.
 
 use kingbus_api::alert::Kind;
-use kingbus_log::state::intents::Cause;
+use kingbus_api::failover::CheckCode;
+use kingbus_log::state::intents::{Cause, Promotion, Stage};
 
 use super::*;
 use crate::Summarizer;
@@ -70,4 +71,88 @@ fn downtime_includes_the_wait_for_a_hung_dump() {
     set.node.applied.catalog.source = Some(definition(2));
     summarizer.observe(&set.reconciler, &set.node.view(), true);
     assert_eq!(summarizer.stats().last_downtime_ms, Some(8_000));
+}
+
+#[test]
+fn failover_from_an_emptied_source_may_lose_writes_despite_semi_sync() {
+    for is_emptied in [false, true] {
+        let mut set = Fixture::new();
+        set.node.intents.source.waits_forever = true;
+        set.node.stream = Stream::Down;
+        if is_emptied {
+            set.see(1, empty);
+        }
+        let operation =
+            set.reconciler
+                .chooser(&set.node.view())
+                .operation(Cause::Unreachable, db(2), true);
+        set.node.intents.operation = Some(operation);
+        let mut summarizer = Summarizer::default();
+        summarizer.observe(&set.reconciler, &set.node.view(), true);
+
+        set.node.intents.operation = None;
+        set.node.applied.catalog.source = Some(definition(2));
+        let summary = summarizer.observe(&set.reconciler, &set.node.view(), true);
+        let text = summary.expect("it has ended").text;
+        assert_eq!(text.contains("Data loss: possible"), is_emptied, "{text}");
+    }
+}
+
+#[test]
+fn unrelated_writer_at_the_address_of_a_former_source_is_critical() {
+    for is_former in [false, true] {
+        let mut set = Fixture::new();
+        if is_former {
+            set.demote(2, Fence::SemiSync);
+            set.node.applied.executed.union(&gtids(3, 1));
+        }
+        set.see(2, unrelated);
+        let alerts = set.reconciler.alerts(&set.node.view());
+        let has = |wanted| alerts.iter().any(|(kind, ..)| *kind == wanted);
+        assert_eq!(has(Kind::MultipleWritable), is_former);
+        assert_eq!(has(Kind::CandidateIncomplete), !is_former);
+    }
+}
+
+#[test]
+fn role_that_is_not_persisted_again_is_reported() {
+    for promotes in [false, true] {
+        let mut set = Fixture::new();
+        let catalog = &mut set.node.applied.catalog;
+        catalog.safeguards.is_role_unpersisted = true;
+        catalog.failover_state.policy.promotes = promotes;
+        let warnings = set.reconciler.status(&set.node.view()).source_warnings;
+        let is_reported = warnings
+            .iter()
+            .any(|check| check.code == CheckCode::UnpersistedRole);
+        assert_eq!(is_reported, !promotes);
+    }
+}
+
+#[test]
+fn node_that_skips_to_a_later_promotion_sums_up_that_one() {
+    let mut set = Fixture::new();
+    let mut summarizer = Summarizer::default();
+    for (id, from, to, leads) in [(1, 1, 3, false), (2, 3, 2, true)] {
+        set.node.applied.catalog.source = Some(definition(to));
+        set.node.intents.promotion = Some(Promotion {
+            id,
+            stage: Stage::Finishing,
+            origin: Some(db(from)),
+            force: false,
+            persist: None,
+        });
+        assert!(
+            summarizer
+                .observe(&set.reconciler, &set.node.view(), leads)
+                .is_none()
+        );
+    }
+    set.node.intents.promotion = None;
+    let summary = summarizer.observe(&set.reconciler, &set.node.view(), true);
+    let text = summary.expect("it has ended").text;
+    assert!(
+        text.contains("from db3:3306 to db2:3306 (operation 2) took"),
+        "{text}"
+    );
 }

@@ -321,7 +321,6 @@ impl Applied {
                 let named = definition.as_ref().map(|source| source.server());
                 if named != before.as_ref().map(|source| source.server()) {
                     self.catalog.stood_down = None;
-                    self.catalog.safeguards.is_role_unpersisted = false;
                 }
                 self.catalog.safeguards.source_configured(named.as_ref());
                 self.catalog
@@ -342,7 +341,12 @@ impl Applied {
                     self.exclude_implausible_start();
                 }
             }
-            Command::Identify(identity) => self.catalog.identity = Some(identity.clone()),
+            Command::Identify(identity) => {
+                let before = self.catalog.identity.replace(identity.clone());
+                if before.is_some_and(|before| before.server_uuid != identity.server_uuid) {
+                    self.catalog.safeguards.is_role_unpersisted = false;
+                }
+            }
             Command::Purge { base, .. } => self.purge(base),
             Command::SetClusterVersion(version) => {
                 self.cluster_version = self.cluster_version.max(*version)

@@ -22,7 +22,8 @@ pub struct Safeguards {
     /// Whether the log was recovered, and may predate a failover. Until the servers or an operator confirm
     /// its source, nothing is ingested and no server is changed.
     pub is_source_unconfirmed: bool,
-    /// Whether kingbus may have removed `read_only = OFF` from the source's persisted variables.
+    /// Whether kingbus may have removed `read_only = OFF` from the persisted variables of the server in
+    /// [`Catalog::identity`], which can be configured again under any address.
     pub is_role_unpersisted: bool,
 }
 
@@ -159,6 +160,13 @@ impl Catalog {
         source.is_some_and(|source| {
             safeguards.was_reset(&source) || safeguards.has_lost_account(&source)
         })
+    }
+
+    /// Whether `--promote` has ended, and the source's role has yet to be persisted again.
+    pub fn is_restoring_role(&self) -> bool {
+        self.source.is_some()
+            && self.safeguards.is_role_unpersisted
+            && !self.failover_state.policy.promotes
     }
 
     /// Whether there is a source, and a candidate to replace it.

@@ -39,7 +39,13 @@ const REPORT_DELAY_MAX: Duration = Duration::from_secs(3);
 /// A former source has this long to connect to a node and to apply a transaction.
 const ATTACH_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// A source that responds has its role persisted within this time.
+const PERSIST_TIMEOUT: Duration = Duration::from_secs(6);
+
 const PRIORITY_DEFAULT: u32 = 100;
+
+const DRY_RUN_PASSED: &str = "The switchover would be accepted. It is still abandoned if the target does not \
+    catch up, or fails a check meanwhile.\n";
 
 /// Parses `HOST:PORT` or a bare host.
 pub(crate) fn server(text: &str) -> Result<Server, InvalidValue> {
@@ -55,15 +61,20 @@ pub(crate) async fn candidates(port: Port) -> Result<Json<FailoverStatus>, Respo
         return Err(node_refusal(Refusal::new(ErrorCode::NoLeader, text)));
     }
     // The leader's report may be older than a change that this node has just confirmed.
-    let policy = port.catalog().await?.failover_state.policy;
+    let catalog = port.catalog().await?;
+    let policy = catalog.failover_state.policy;
+    let mut reported = leaders_source(&status)
+        .failover_state
+        .clone()
+        .unwrap_or_default();
+    reported
+        .source_warnings
+        .retain(|check| check.code != CheckCode::UnpersistedRole || catalog.is_restoring_role());
     Ok(Json(FailoverStatus {
         after_ms: policy.after_ms,
         promotes: policy.promotes,
         attaches_old_source: policy.attaches,
-        ..leaders_source(&status)
-            .failover_state
-            .clone()
-            .unwrap_or_default()
+        ..reported
     }))
 }
 
@@ -151,7 +162,9 @@ pub(crate) async fn failover(
         promotes,
         attaches,
     };
-    change(&port, FailoverChange::Policy(policy)).await
+    let done = change(&port, FailoverChange::Policy(policy)).await?;
+    port.await_persisted_role().await;
+    Ok(done)
 }
 
 pub(crate) async fn update_policy(
@@ -177,6 +190,7 @@ pub(crate) async fn update_policy(
         let text = "Another change of the failover policy has overridden this one. See `kingbus candidates`.";
         return Err(node_refusal(Refusal::rejected(text)));
     }
+    port.await_persisted_role().await;
     Ok(done)
 }
 
@@ -226,11 +240,12 @@ pub(crate) async fn switch(port: Port, body: JsonBody<NewSwitch>) -> Result<Star
     });
     let this = port.clone();
     port.begin(what, async move {
+        let node = this.node().await?;
         let before = this
             .status()
             .await
-            .map_err(|_| Refusal::unavailable("the node is shutting down"))?;
-        match this.node().await?.failover(request).await {
+            .map_err(|_| Refusal::unavailable("the node is not responding"))?;
+        match node.failover(request).await {
             Err(refusal) if new.dry_run && refusal.code == ErrorCode::UpgradeRequired => {
                 return Ok(
                     "The leader's checks need all nodes to be upgraded, and were skipped.\n"
@@ -238,10 +253,8 @@ pub(crate) async fn switch(port: Port, body: JsonBody<NewSwitch>) -> Result<Star
                 );
             }
             Ok(()) if new.dry_run => {
-let text = "The switchover would be accepted. It still stops if the target does not catch up \
-                            or turns out to be missing a table.\n";
-return Ok(text.to_owned());
-}
+                return Ok(DRY_RUN_PASSED.to_owned());
+            }
             result => result?,
         }
         let before = leaders_source(&before);
@@ -280,6 +293,19 @@ pub(crate) async fn skip_hook(port: Port) -> Result<Json<Done>, Response> {
 }
 
 impl Port {
+    /// The next command may take kingbus away from the source. If this times out, the status has a warning.
+    async fn await_persisted_role(&self) {
+        let deadline = Instant::now() + PERSIST_TIMEOUT;
+        while Instant::now() < deadline
+            && self
+                .catalog()
+                .await
+                .is_ok_and(|catalog| catalog.is_restoring_role())
+        {
+            sleep(Duration::from_millis(100)).await;
+        }
+    }
+
     /// Waits until the new source takes writes and the `after` hook has run once.
     async fn await_switchover(
         &self,
