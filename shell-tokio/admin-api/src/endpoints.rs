@@ -75,6 +75,7 @@ pub const SOURCE: Endpoint<(), (), (), SourceStatus> = at("GET /source");
 pub const SOURCE_SETTINGS: Endpoint<(), (), (), SourceSettings> = at("GET /v1/source/settings");
 pub const SET_SOURCE: Endpoint<(), Precheck, NewSource, Done> = at("PUT /source");
 pub const CHANGE_SOURCE: Endpoint<(), Precheck, NewSource, Done> = at("PATCH /v1/source");
+pub const CHECK_SOURCE: Endpoint<(), Precheck, NewSource, Done> = at("POST /v1/source/check");
 pub const UNSET_SOURCE: Endpoint<(), (), (), Done> = at("DELETE /source");
 pub const TEST_SOURCE: Endpoint<(), (), NewSource, Operation> = at("POST /v1/source/test");
 pub const PAUSE_SOURCE: Endpoint<(), (), (), Done> = at("POST /v1/source/pause");

@@ -183,6 +183,11 @@ fn v1_routes() -> Vec<Route> {
             "Changes the given settings of the source, and keeps all others",
         ),
         declared(
+            endpoints::CHECK_SOURCE,
+            source::check_source,
+            "Answers as `PUT` or `PATCH /v1/source` would, without changing anything",
+        ),
+        declared(
             endpoints::SOURCE_SETTINGS,
             source::settings,
             "Returns the source's settings, without secrets",

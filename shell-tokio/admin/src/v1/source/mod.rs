@@ -41,11 +41,12 @@ impl Port {
         source_settings::plan(new, &self.catalog().await?, &self.keys).map_err(bad_request)
     }
 
-    async fn change_source(
+    /// Also checks the change against the other streams and the server itself.
+    async fn checked_source_change(
         &self,
         query: PrecheckQuery,
         new: Result<NewSource, InvalidValue>,
-    ) -> Result<Json<Done>, Response> {
+    ) -> Result<SourceChange, Response> {
         let change = self.source_change(new).await?;
         let node = self.node().await.map_err(node_refusal)?;
         node.check_source(&change.definition, None)
@@ -55,6 +56,15 @@ impl Port {
         let is_working = self.catalog().await?.source.is_some() && !has_failed;
         self.precheck(query, &change.definition, Role::Source, is_working)
             .await?;
+        Ok(change)
+    }
+
+    async fn change_source(
+        &self,
+        query: PrecheckQuery,
+        new: Result<NewSource, InvalidValue>,
+    ) -> Result<Json<Done>, Response> {
+        let change = self.checked_source_change(query, new).await?;
         info!(
             "request to configure the source {}",
             change.definition.server()
@@ -106,6 +116,18 @@ pub(crate) async fn patch_source(
     body: JsonBody<NewSource>,
 ) -> Result<Json<Done>, Response> {
     port.change_source(query, body.parse_redacted()).await
+}
+
+pub(crate) async fn check_source(
+    port: Port,
+    query: PrecheckQuery,
+    body: JsonBody<NewSource>,
+) -> Result<Json<Done>, Response> {
+    let new = body
+        .parse_redacted()
+        .and_then(NewSource::with_defaults_if_complete);
+    port.checked_source_change(query, new).await?;
+    Ok(Json(Done { done: true }))
 }
 
 pub(crate) async fn delete_source(port: Port) -> Result<Json<Done>, Response> {
