@@ -260,7 +260,12 @@ impl Cli {
             Command::Stream(stream) => stream.or(StreamCommand::List).run(),
             Command::Members(members) => members.or(MembersCommand::List).run(),
             Command::Leader(leader) => leader.or(LeaderCommand::Show).run(),
-            Command::HandOver(node) => LeaderCommand::Transfer { node, id: None }.run(),
+            Command::HandOver(node) => LeaderCommand::Transfer {
+                node,
+                id: None,
+                stall: Default::default(),
+            }
+            .run(),
             Command::Users(users) => users.or(UsersCommand::List).run(),
             Command::Upgrade { command } => command.run(),
             Command::Recover(recover) => recover.run(),

@@ -77,7 +77,7 @@ fn srv_candidate_takes_over_and_an_external_promotion_is_followed() {
 
     set.source(&["remove", SERVICE]);
     wait::until("its servers are removed with it", || {
-        (!set.source(&["candidates"]).contains("localhost")).then_some(())
+        (!set.source(&["candidates", "--json"]).contains("localhost")).then_some(())
     });
 }
 

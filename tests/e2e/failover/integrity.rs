@@ -129,6 +129,9 @@ fn slow_options_decide_how_a_source_restarts_only_under_promote() {
         let query = "SELECT COUNT(*) FROM performance_schema.persisted_variables \
                      WHERE VARIABLE_NAME LIKE '%read_only'";
         let persisted = if promotes { 0 } else { 2 };
+        if !promotes {
+            assert_eq!(set.servers[1].row(query), Some(persisted));
+        }
         wait::until("the persisted role follows the policy", || {
             (set.servers[1].row(query) == Some(persisted)).then_some(())
         });
@@ -339,6 +342,8 @@ fn reload(set: &ReplicaSet, at: usize) {
     let server = &set.servers[at];
     let command = ["candidates", "maintenance", &set.address(at), "--end"];
     set.follower().eventually(&command[..3]);
+    set.follower()
+        .wait_output(&["status"], &format!("in maintenance: {}", set.address(at)));
     set.wait_check(at, "blockers", "maintenance");
     let dump = set.scratch.path().join("copy.sql");
     source.back_up(&dump);

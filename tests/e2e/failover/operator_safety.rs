@@ -4,6 +4,7 @@ use std::fs;
 
 use kingbus_harness::check::follow;
 use kingbus_harness::matrix::Versions;
+use kingbus_harness::mysqld::REPL;
 use kingbus_harness::mysqld::Version::{V8_0, V8_4};
 use kingbus_harness::replica_set::{Layout, ReplicaSet, failover_in};
 use kingbus_harness::{ports, wait};
@@ -30,16 +31,37 @@ fn broken_settings_are_refused_and_a_switchover_can_be_canceled() {
         assert!(!succeeded, "{text}");
         assert_contains(&text, &["error 1045", "--force"]);
     }
+    let leader_id = set.cluster.nodes[set.cluster.leader()].id.to_string();
     for command in [
         &["source", "pause"][..],
         &["source", "unset"],
+        &["leader", "transfer"],
+        &["members", "demote", &leader_id],
+        &["members", "drain", &leader_id],
         &["source", "set", "--no-semi-sync"],
-        &["source", "set", "--host", &set.address(1)],
+        &["source", "set", "--user", "typo", "--force"],
+        &["source", "set", "--host", &set.address(1), "--force"],
     ] {
         let arguments = [command, &["--dry-run", "--json"]].concat();
-        set.follower()
-            .wait_output(&arguments, "\"blocks_commits\": true");
+        wait::until(&format!("{arguments:?} predicts a stall"), || {
+            let (text, _) = set.follower().command(&arguments, Some(REPL));
+            text.contains("\"blocks_commits\": true").then_some(())
+        });
     }
+    set.follower().refuses(
+        &["leader", "transfer", "9", "--dry-run"],
+        "not a reachable voter",
+    );
+    set.follower().refuses(
+        &["members", "demote", "1", "2", "3", "--dry-run"],
+        "last voter",
+    );
+    assert_contains(
+        &set.source_fails(&["set", "--host", &set.address(1), "--dry-run"]),
+        &["is a replica of kingbus"],
+    );
+    set.source(&["set", "--no-semi-sync", "--dry-run"]);
+    assert_contains(&set.source(&["show"]), &["semi_sync: true"]);
     write(source);
     let absent = format!("127.0.0.1:{}", ports::free());
     let (text, succeeded) = with_typo(&["candidates", "add", &absent, "--user", "repl"]);

@@ -14,7 +14,8 @@ use kingbus_base::version::Version;
 use kingbus_node::members::replacement::{Replacement, needs_adding};
 use serde_json::{Value, json};
 
-use super::members_preview::{removal, replacement};
+use super::leader::transfer_stall;
+use super::members_preview::{check_demotion, drain_stall, removal, replacement};
 use super::stop_check::StopCheckArgs;
 use super::stream;
 use crate::client::node_args::{ClusterArgs, NodeArgs};
@@ -23,6 +24,7 @@ use crate::client::{Client, ClientError, Json, note};
 use crate::status::{fetch_status, text};
 use crate::terminal::confirm::ConfirmArgs;
 use crate::terminal::output::{done, is_json, message, pretty, show};
+use crate::terminal::stall::StallArgs;
 
 /// Polling interval while a node catches up.
 const PAUSE: Duration = Duration::from_secs(2);
@@ -84,6 +86,8 @@ pub enum MembersCommand {
         /// Node IDs
         #[arg(required = true)]
         ids: Vec<u64>,
+        #[command(flatten)]
+        stall: StallArgs,
     },
     /// Remove nodes from the cluster
     Remove {
@@ -125,6 +129,8 @@ pub enum MembersCommand {
         cluster: ClusterArgs,
         /// Node ID
         id: u64,
+        #[command(flatten)]
+        stall: StallArgs,
     },
     /// Let a drained node take streams again
     Undrain {
@@ -169,8 +175,12 @@ impl MembersCommand {
                 return message(&format!("The expected number of voters is now {count}."));
             }
             MembersCommand::OkToStop(check) => return check.run(),
-            MembersCommand::Drain { cluster, id } => {
-                stream::drain(&cluster.client()?, id)?;
+            MembersCommand::Drain { cluster, id, stall } => {
+                let client = cluster.client()?;
+                if !stall.proceed(drain_stall(&client, id))? {
+                    return Ok(());
+                }
+                stream::drain(&client, id)?;
                 return message(&format!("Node {id} is drained."));
             }
             MembersCommand::Undrain { cluster, id } => {
@@ -213,7 +223,15 @@ impl MembersCommand {
                 let removed = remove.into_iter().map(Change::Remove);
                 (node, promoted.chain(removed).collect())
             }
-            MembersCommand::Demote { node, ids } => {
+            MembersCommand::Demote { node, ids, stall } => {
+                if stall.is_dry_run() {
+                    check_demotion(&node.client()?, &ids)?;
+                }
+                if !stall.proceed(transfer_stall(&node.client()?, |leader| {
+                    ids.contains(&leader)
+                }))? {
+                    return Ok(());
+                }
                 (node, ids.into_iter().map(Change::Demote).collect())
             }
             MembersCommand::Remove { node, ids, confirm } => {

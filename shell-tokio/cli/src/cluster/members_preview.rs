@@ -1,4 +1,4 @@
-//! Describes the effect of removing members, before it is confirmed.
+//! Describes the effect of removing, demoting or draining members beforehand.
 
 use std::fmt::Write as _;
 
@@ -12,6 +12,7 @@ use kingbus_api::streams::{DEFAULT, Overview, StreamOverview, StreamState};
 use kingbus_base::types::NodeId;
 use kingbus_log::members::configured;
 
+use super::leader::TRANSFER_STALL;
 use crate::client::Client;
 use crate::status::fetch_status;
 
@@ -43,6 +44,25 @@ pub(crate) fn replacement(client: &Client, old: u64, promoted: &[u64]) -> Result
         return removal(client, &[old], promoted);
     }
     describe(&now, &[old], promoted)
+}
+
+/// Fails if one of these nodes is not a member, or if the other voters would have no quorum.
+pub(crate) fn check_demotion(client: &Client, demoted: &[u64]) -> Result<()> {
+    describe(&fetch_status(client)?, demoted, &[]).map(drop)
+}
+
+/// Describes the stall of moving the streams off a node.
+pub(crate) fn drain_stall(client: &Client, id: u64) -> Result<Option<String>> {
+    let members = fetch_status(client)?.status.members;
+    if !members
+        .iter()
+        .any(|member| configured(NodeId(member.node)).0 == id)
+    {
+        bail!("node {id} is not a member; see `kingbus members`");
+    }
+    Ok(Some(format!(
+        "The streams that node {id} leads get new leaders. {TRANSFER_STALL}"
+    )))
 }
 
 fn describe(now: &NodeStatus, removed: &[u64], promoted: &[u64]) -> Result<String> {

@@ -27,6 +27,7 @@ use crate::client::node_args::ClusterArgs;
 use crate::client::polling::poll_after_change;
 use crate::client::{Client, note};
 use crate::source::SourceArgs;
+use crate::source::policy::abandoned_role;
 use crate::status::standby_warning;
 use crate::terminal::confirm::ConfirmArgs;
 use crate::terminal::output::{Incomplete, done, json_only, message, response};
@@ -361,6 +362,9 @@ impl Target {
             effect += &format!(
                 "Commits on the source {source} will block if they wait for this stream.\n"
             );
+        }
+        if let Some(text) = abandoned_role(&of_stream) {
+            effect += &format!("warning: {text}.\n");
         }
         effect +=
             "Stop its replicas, or they would replicate from a later stream with this name.\n";

@@ -9,6 +9,7 @@ use kingbus_api::timeline::{EVENTS_MAX, EventKind};
 use kingbus_node::io::is_stream_deletion;
 use kingbus_platform::config::units;
 
+use super::leader::TRANSFER_STALL;
 use super::stream_text::joined;
 use crate::client::{Client, note};
 use crate::terminal::confirm::ConfirmArgs;
@@ -60,6 +61,7 @@ pub(super) fn confirm_move(
                 .map_or("chosen by zone and load".to_owned(), joined),
             units::bytes(stream.retained_bytes)
         );
+        text += &format!("The leader may change. {TRANSFER_STALL}\n");
         if is_single {
             text +=
                 "All other copies are deleted. The stream then stops whenever that node does.\n";

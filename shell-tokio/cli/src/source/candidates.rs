@@ -8,6 +8,7 @@ use kingbus_admin_api::endpoints;
 use kingbus_admin_api::source::NewCandidate;
 use kingbus_api::failover::{CheckCode, FailoverStatus};
 
+use super::failover::last_summary;
 use super::{SourceArgs, failover_text};
 use crate::client::node_args::NodeArgs;
 use crate::client::{Client, Json};
@@ -75,9 +76,13 @@ pub struct MaintenanceArgs {
 impl CandidatesCommand {
     pub(crate) fn run(self) -> Result<()> {
         match self {
-            CandidatesCommand::List(node) => response(checked_status(&node.client()?)?, |status| {
-                failover_text::candidates(&status) + "\n" + &failover_text::summary(&status)
-            }),
+            CandidatesCommand::List(node) => {
+                let client = node.client()?;
+                response(checked_status(&client)?, |status| {
+                    let summary = failover_text::summary(&status, last_summary(&client).as_ref());
+                    failover_text::candidates(&status) + "\n" + &summary
+                })
+            }
             CandidatesCommand::Add(AddArgs {
                 node,
                 server,

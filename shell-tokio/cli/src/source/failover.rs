@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use kingbus_admin_api::cluster::EventsQuery;
 use kingbus_admin_api::endpoints;
 use kingbus_admin_api::source::NewSwitch;
-use kingbus_api::timeline::EventKind;
+use kingbus_api::timeline::{EventKind, TimelineEvent};
 use serde_json::json;
 
 use super::candidates::checked_status;
@@ -22,6 +22,7 @@ use crate::terminal::output::{detail, done, message, response};
 #[derive(Debug, Subcommand)]
 pub(crate) enum FailoverCommand {
     /// Show the failover policy, the fence, and the current and last operation
+    #[command(alias = "status")]
     Show(NodeArgs),
     /// Enable automatic failover. Options that are omitted are turned off
     Enable {
@@ -68,7 +69,7 @@ impl FailoverCommand {
             FailoverCommand::Show(node) => {
                 let client = node.client()?;
                 response(checked_status(&client)?, |status| {
-                    failover_text::summary(&status) + &last_operation(&client).unwrap_or_default()
+                    failover_text::summary(&status, last_summary(&client).as_ref())
                 })
             }
             FailoverCommand::Set(change) => change.run(),
@@ -86,18 +87,14 @@ impl FailoverCommand {
     }
 }
 
-/// Returns a line with the summary of the last operation. An older node has none.
-fn last_operation(client: &Client) -> Option<String> {
+/// Returns the summary of the last operation. An older node has none.
+pub(super) fn last_summary(client: &Client) -> Option<TimelineEvent> {
     let query = EventsQuery {
         kind: Some(EventKind::Summary.to_string()),
         limit: Some(1),
         since: None,
     };
-    let event = client.get(&endpoints::EVENTS.query(&query)).ok()?.pop()?;
-    Some(format!(
-        "Last operation, at {:.19}Z: {}\n",
-        event.time, event.text
-    ))
+    client.get(&endpoints::EVENTS.query(&query)).ok()?.pop()
 }
 
 impl SwitchoverArgs {

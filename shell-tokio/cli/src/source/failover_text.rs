@@ -1,9 +1,10 @@
-//! Formats the failover status for `kingbus candidates`, `failover` and `switchover --dry-run`.
+//! Formats the failover status for `kingbus candidates`, `failover`, `status` and `switchover --dry-run`.
 
 use std::fmt::Write;
 
 use kingbus_admin_api::source::NewFailover;
 use kingbus_api::failover::{CandidateStatus, Check, CheckCode, FailoverStatus};
+use kingbus_api::timeline::TimelineEvent;
 use kingbus_log::state::failover_state::Server;
 
 use crate::status::text::table;
@@ -19,10 +20,7 @@ pub(crate) fn candidates(status: &FailoverStatus) -> String {
         return "There is no candidate. Add one with `kingbus candidates add`.\n".to_owned();
     }
     let row = |one: &CandidateStatus| {
-        let is_unreachable = one
-            .blockers
-            .iter()
-            .any(|check| check.code == CheckCode::Unreachable);
+        let is_unreachable = has_blocker(one, CheckCode::Unreachable);
         let writes = one
             .read_only
             .filter(|_| !is_unreachable)
@@ -32,11 +30,7 @@ pub(crate) fn candidates(status: &FailoverStatus) -> String {
             );
         let state = if one.blockers.is_empty() {
             &one.text
-        } else if one
-            .blockers
-            .iter()
-            .any(|check| check.code == CheckCode::Maintenance)
-        {
+        } else if has_blocker(one, CheckCode::Maintenance) {
             "maintenance"
         } else {
             "blocked"
@@ -78,23 +72,52 @@ fn checks(text: &mut String, title: &str, blockers: &[Check], warnings: &[Check]
 
 pub(crate) fn policy(policy: &NewFailover) -> String {
     let Some(ms) = policy.after_ms else {
-        return "Automatic failover: off".to_owned();
+        return "off".to_owned();
     };
     let action = match (policy.promotes, policy.attach_old_source) {
         (true, true) => "promotes the best candidate, and attaches the old source as a replica",
         (true, false) => "promotes the best candidate",
         (false, _) => "switches to a candidate that was promoted externally",
     };
-    format!("Automatic failover: after {} s, {action}", ms as f64 / 1e3)
+    format!("after {} s, {action}", ms as f64 / 1e3)
 }
 
-/// Returns the policy, the fences, and what is in progress.
-pub(crate) fn summary(status: &FailoverStatus) -> String {
-    let mut lines = vec![policy(&NewFailover {
+pub(crate) fn policy_of(status: &FailoverStatus) -> NewFailover {
+    NewFailover {
         after_ms: status.after_ms,
         promotes: status.promotes,
         attach_old_source: status.attaches_old_source,
-    })];
+    }
+}
+
+/// Returns the policy and the candidates in maintenance as one line, if there is either.
+pub(crate) fn overview(status: &FailoverStatus) -> Option<String> {
+    if status.candidates.is_empty() && status.after_ms.is_none() {
+        return None;
+    }
+    let mut text = policy(&policy_of(status));
+    let in_maintenance: Vec<String> = status
+        .candidates
+        .iter()
+        .filter(|candidate| has_blocker(candidate, CheckCode::Maintenance))
+        .map(address)
+        .collect();
+    if !in_maintenance.is_empty() {
+        let _ = write!(text, "; in maintenance: {}", in_maintenance.join(", "));
+    }
+    Some(text)
+}
+
+fn has_blocker(candidate: &CandidateStatus, code: CheckCode) -> bool {
+    candidate.blockers.iter().any(|check| check.code == code)
+}
+
+/// Returns the policy, the fences, what is in progress, and the summary of the `last` operation.
+pub(crate) fn summary(status: &FailoverStatus, last: Option<&TimelineEvent>) -> String {
+    let mut lines = vec![format!(
+        "Automatic failover: {}",
+        policy(&policy_of(status))
+    )];
     if !status.candidates.is_empty() {
         let risk = status.fence_risk.as_deref().unwrap_or_default();
         let line = format!(
@@ -128,12 +151,18 @@ pub(crate) fn summary(status: &FailoverStatus) -> String {
             hook.event, hook.operation
         ),
     }));
-    lines.extend(
-        status
-            .failed
-            .as_ref()
-            .map(|failed| format!("Last failure: {failed}")),
-    );
+    if let Some(event) = last {
+        lines.push(format!(
+            "Last operation, at {:.19}Z: {}",
+            event.time, event.text
+        ));
+    }
+    // The summary of an abandoned operation ends with the failure.
+    if let Some(failure) = &status.failed
+        && !last.is_some_and(|event| event.text.ends_with(failure))
+    {
+        lines.push(format!("Failure during the latest operation: {failure}"));
+    }
     lines.join("\n") + "\n"
 }
 

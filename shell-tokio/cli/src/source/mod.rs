@@ -2,8 +2,8 @@
 
 pub(crate) mod candidates;
 pub(crate) mod failover;
-mod failover_text;
-mod policy;
+pub(crate) mod failover_text;
+pub(crate) mod policy;
 pub(crate) mod replica_sql;
 pub(crate) mod tls_args;
 
@@ -12,7 +12,8 @@ use std::path::PathBuf;
 use anyhow::{Context as _, Result, anyhow, bail};
 use clap::{Args, Subcommand};
 use kingbus_admin_api::endpoints;
-use kingbus_admin_api::source::{SourceSettings, leaders_source};
+use kingbus_admin_api::source::{Precheck, SourceSettings, leaders_source};
+use kingbus_api::refusal::ErrorCode;
 use kingbus_api::states::Commits;
 use kingbus_api::status::SourceStatus;
 use kingbus_platform::config::new_source::NewSource;
@@ -30,6 +31,9 @@ use super::status::{self, text};
 use super::terminal::confirm::store_settings;
 use super::terminal::output::{Incomplete, detail, is_json, message, pretty, say};
 use super::terminal::stall::StallArgs;
+
+const UNTESTED_SETTINGS: &str = "With --force, the settings are not tested. If they do not work, \
+    semi-sync commits on the source block.";
 
 #[derive(Debug, Subcommand)]
 pub enum SourceCommand {
@@ -175,7 +179,11 @@ impl SourceCommand {
             } => set(&node.client()?, &source, force, &stall),
             SourceCommand::Unset { node, stall } => {
                 let client = node.client()?;
-                if !stall.proceed(blocked_commits(&client, |_| true))? {
+                let current = current_source(&client);
+                if let Some(text) = policy::abandoned_role(&client) {
+                    note(&format!("warning: {text}"));
+                }
+                if !stall.proceed(current.map(|current| blocked_commits(&current)))? {
                     return Ok(());
                 }
                 client.call(&endpoints::UNSET_SOURCE)?;
@@ -194,7 +202,9 @@ impl SourceCommand {
             SourceCommand::SkipHook(node) => FailoverCommand::SkipHook(node).run(),
             SourceCommand::Pause { node, stall } => {
                 let client = node.client()?;
-                if !stall.proceed(blocked_commits(&client, |_| true))? {
+                if !stall
+                    .proceed(current_source(&client).map(|current| blocked_commits(&current)))?
+                {
                     return Ok(());
                 }
                 client.call(&endpoints::PAUSE_SOURCE)?;
@@ -229,14 +239,22 @@ fn set(client: &Client, source: &SourceArgs, force: bool, stall: &StallArgs) -> 
     if is_unset(&body) {
         bail!("Nothing to change. Give an option, or set KINGBUS_SOURCE_PASSWORD.");
     }
-    let blocked = blocked_commits(client, |current| {
-        source.no_semi_sync || is_other_server(&body, current)
+    let current = current_source(client);
+    let leaves = |current: &SourceStatus| source.no_semi_sync || is_other_server(&body, current);
+    let blocks_commits = current
+        .as_ref()
+        .is_ok_and(|current| current.commits == Commits::Quorum && leaves(current));
+    if stall.is_dry_run() && current.is_ok() {
+        check_settings(client, &body, force)?;
+    }
+    let blocked = current.map(|current| {
+        let text = blocked_commits(&current)?;
+        if leaves(&current) {
+            return Some(text);
+        }
+        force.then(|| UNTESTED_SETTINGS.to_owned())
     });
-    let blocks_commits = matches!(blocked, Ok(Some(_)));
     if !stall.proceed(blocked)? {
-        note(
-            "The new settings were not checked. To try the connection, run `kingbus source test`.",
-        );
         return Ok(());
     }
     let is_tested = store_settings(client, force, |precheck| {
@@ -267,16 +285,48 @@ fn set(client: &Client, source: &SourceArgs, force: bool, stall: &StallArgs) -> 
     Ok(())
 }
 
-/// Describes the effect on a semi-sync source, if the command `stops_acknowledging` to it.
-fn blocked_commits(
-    client: &Client,
-    stops_acknowledging: impl Fn(&SourceStatus) -> bool,
-) -> Result<Option<String>> {
-    let status = status::fetch_status(client)?.status;
-    let source = leaders_source(&status);
-    let text = "Commits on the current source wait for kingbus. This command blocks them until kingbus \
-                acknowledges them again, or semi-sync is disabled there.";
-    Ok((source.commits == Commits::Quorum && stops_acknowledging(source)).then(|| text.to_owned()))
+/// Fails if `source set` would refuse these settings.
+fn check_settings(client: &Client, body: &NewSource, force: bool) -> Result<()> {
+    let precheck = Precheck {
+        force,
+        strict: !force,
+    };
+    match client.call(&endpoints::CHECK_SOURCE.query(&precheck).body(body)) {
+        Ok(_) => {}
+        Err(error) if error.code() == ErrorCode::Unavailable => {
+            note(&format!("warning: these settings do not work yet: {error}"));
+        }
+        Err(error) if error.code() == ErrorCode::NotFound => {
+            note("warning: this node is too old to check the settings. Try `kingbus source test`");
+        }
+        Err(error) => return Err(error.into()),
+    }
+    Ok(())
+}
+
+/// Describes the effect of a command after which kingbus no longer acknowledges this source's commits.
+fn blocked_commits(source: &SourceStatus) -> Option<String> {
+    let text = match source.commits {
+        Commits::Quorum => {
+            "Commits on the current source wait for kingbus. This command blocks them"
+        }
+        Commits::Blocked | Commits::MayBeBlocked if source.semi_sync => {
+            "If the current source is running with semi-sync, its commits wait for kingbus. This command \
+             blocks them"
+        }
+        Commits::Blocked
+        | Commits::MayBeBlocked
+        | Commits::Asynchronous
+        | Commits::OtherReplicas
+        | Commits::Unknown => return None,
+    };
+    Some(format!(
+        "{text} until kingbus acknowledges them again, or semi-sync is disabled there."
+    ))
+}
+
+fn current_source(client: &Client) -> Result<SourceStatus> {
+    Ok(leaders_source(&status::fetch_status(client)?.status).clone())
 }
 
 fn is_other_server(new: &NewSource, current: &SourceStatus) -> bool {
@@ -402,6 +452,22 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn stall_is_announced_even_while_the_source_is_disconnected() {
+        let cases = [
+            (Commits::Quorum, true, true),
+            (Commits::Blocked, true, true),
+            (Commits::MayBeBlocked, true, true),
+            (Commits::MayBeBlocked, false, false),
+            (Commits::Asynchronous, true, false),
+        ];
+        for (commits, semi_sync, expected) in cases {
+            let source = json!({"state": "connecting", "commits": commits, "semi_sync": semi_sync});
+            let source = serde_json::from_value(source).expect("a status");
+            assert_eq!(blocked_commits(&source).is_some(), expected, "{commits:?}");
+        }
+    }
 
     #[test]
     fn reset_settings_and_a_kept_verification_are_shown() {

@@ -3,7 +3,7 @@
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use clap::{ArgGroup, Args};
 use kingbus_admin_api::endpoints;
 use kingbus_admin_api::source::{FailoverUpdate, NewFailover};
@@ -13,7 +13,10 @@ use kingbus_api::input::duration;
 use super::failover_text;
 use crate::client::node_args::NodeArgs;
 use crate::client::{Client, note};
-use crate::terminal::output::{in_own_stream, message};
+use crate::terminal::output::{Incomplete, in_own_stream, message};
+
+/// A longer `--after` is probably a mistyped unit.
+const DELAY_MS_USUAL_MAX: u64 = 3_600_000;
 
 /// What automatic failover does to the MySQL servers.
 #[derive(Debug, Default, Args)]
@@ -55,12 +58,9 @@ impl PolicyChangeArgs {
         let Ok(status) = client.get(&endpoints::CANDIDATES) else {
             return message("Changed the failover policy.");
         };
-        let policy = NewFailover {
-            after_ms: status.after_ms,
-            promotes: status.promotes,
-            attach_old_source: status.attaches_old_source,
-        };
-        report(&client, &policy, &failover_text::policy(&policy))
+        let policy = failover_text::policy_of(&status);
+        let text = format!("Automatic failover: {}", failover_text::policy(&policy));
+        report(&client, &policy, &text)
     }
 }
 
@@ -102,12 +102,44 @@ fn report(client: &Client, policy: &NewFailover, text: &str) -> Result<()> {
     {
         return message(&format!("{text}\nwarning: {warning}"));
     }
-    message(text)
+    message(text)?;
+    if client
+        .get(&endpoints::CANDIDATES)
+        .is_ok_and(|status| is_role_unpersisted(&status))
+    {
+        let text = "The policy is saved, but the source may restart read-only until kingbus has persisted \
+                    its role. See `kingbus candidates`.";
+        bail!(Incomplete(text.to_owned()));
+    }
+    Ok(())
+}
+
+/// Warns that a source from which kingbus is taken away may depend on it to take writes after a restart.
+pub(crate) fn abandoned_role(client: &Client) -> Option<&'static str> {
+    let status = client
+        .call_once(&endpoints::CANDIDATES)
+        .ok()?
+        .parse()
+        .ok()?;
+    (status.promotes || is_role_unpersisted(&status)).then_some(
+        "if the source's option file says read-only, kingbus will no longer make it writable after a \
+         restart. Change that file",
+    )
+}
+
+fn is_role_unpersisted(status: &FailoverStatus) -> bool {
+    let mut warnings = status.source_warnings.iter();
+    warnings.any(|check| check.code == CheckCode::UnpersistedRole)
 }
 
 fn parse_delay(text: &str) -> Result<u64> {
     let ms = duration::parse_ms(text).context("--after")?;
     ensure!(ms >= 1_000, "--after: `{text}` must be at least 1s");
+    if ms > DELAY_MS_USUAL_MAX {
+        note(&format!(
+            "warning: if the source fails, applications cannot write for {text} before a failover starts"
+        ));
+    }
     Ok(ms)
 }
 

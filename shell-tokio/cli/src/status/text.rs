@@ -14,6 +14,8 @@ use kingbus_base::types::NodeId;
 use kingbus_log::members::configured;
 use kingbus_platform::config::units::{bytes, span};
 
+use crate::source::failover_text;
+
 /// A member is shown as unreachable after this long. Members report once a second.
 const UNREACHABLE_MS_SHOWN: u64 = 2_500;
 /// Lag below this is normal and is not shown.
@@ -77,6 +79,10 @@ pub(crate) fn status(answer: &NodeStatus, colours: bool) -> String {
     line("source", source(status));
     if leaders_source(status).host.is_some() {
         line("commits", commits(leaders_source(status)).to_owned());
+    }
+    let failover = leaders_source(status).failover_state.as_ref();
+    if let Some(text) = failover.and_then(failover_text::overview) {
+        line("failover", text);
     }
     line(
         "binlog",

@@ -7,7 +7,7 @@ use serde_json::json;
 use super::output::{done, in_own_stream};
 use crate::client::note;
 
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub struct StallArgs {
     /// Show whether this would block commits on the source, without changing anything
     #[arg(long)]
@@ -15,6 +15,10 @@ pub struct StallArgs {
 }
 
 impl StallArgs {
+    pub(crate) fn is_dry_run(&self) -> bool {
+        self.dry_run
+    }
+
     /// Shows how commits would be blocked, and returns whether to go ahead. Only a dry run fails if that
     /// is unknown.
     pub(crate) fn proceed(&self, stall: Result<Option<String>>) -> Result<bool> {
