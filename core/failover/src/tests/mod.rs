@@ -53,6 +53,7 @@ impl NodeState {
             skips_acknowledgements: false,
             is_refused: false,
             is_source_read_only: false,
+            is_locked_out: false,
             answered_at: None,
             voters_cannot_reach: false,
             store_uuid: STORE,

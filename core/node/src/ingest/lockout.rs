@@ -102,6 +102,11 @@ impl Ingest {
             .then(|| format!("Node {id} has no spare connection to the source {source}: {error}"))
     }
 
+    /// Whether the source has shown why it admits no login.
+    pub(crate) fn has_lockout(&self) -> bool {
+        self.attempts.lockout.is_some() && !self.is_dumping()
+    }
+
     fn is_locked_out(&self, node: &NodeState) -> bool {
         match self.state {
             State::Waiting(_) => self.attempts.was_turned_away,
