@@ -9,6 +9,7 @@ use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{DiskId, Index, SegmentId};
 use kingbus_base::version::Version;
 use kingbus_log::members::{Member, Members, Role};
+use kingbus_log::state::applied::Applied;
 use kingbus_log::state::catalog::Command;
 use kingbus_log::{HardState, NewCluster, Recovered, SegmentStart, Writer};
 use raft::eraftpb::{Entry, EntryType};
@@ -48,11 +49,9 @@ pub fn force_new_cluster(
         data: data.into(),
         ..Entry::default()
     };
-    let mut version = new.version;
-    if applied.catalog.can_fail_over() {
-        // Only this version records that the servers have to confirm the source.
-        version = version.max(Version::SIXTH.min(config.supported_version));
-    }
+    let version = new
+        .version
+        .max(needed_version(applied).min(config.supported_version));
     let expected_voters = expected::after_recovery(applied, version);
     let version = Command::SetClusterVersion(version);
     let commands = (1..).zip(
@@ -92,6 +91,15 @@ pub fn force_new_cluster(
     writer.append(Some(hard), commands, applied.index, true, &mut effects);
     writer.append(None, membership, Index(last + count), true, &mut effects);
     effects
+}
+
+/// Only version 6 records the lost voters, and that the servers have to confirm the source.
+fn needed_version(applied: &Applied) -> Version {
+    if applied.members.voters().count() > 1 || applied.catalog.can_fail_over() {
+        Version::SIXTH
+    } else {
+        Version::FIRST
+    }
 }
 
 fn new_members(
@@ -146,5 +154,27 @@ impl Consensus {
                  disaster recovery guide"
             ))),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kingbus_base::types::NodeId;
+
+    use super::*;
+
+    #[test]
+    fn recovery_of_an_older_cluster_records_the_lost_voters() {
+        let records_loss = |count| {
+            let voters = (1..=count).map(|id| Member::voter(NodeId(id), format!("kb{id}:7307")));
+            let applied = Applied {
+                cluster_version: Version::FIFTH,
+                members: Members::new(voters.collect()),
+                ..Applied::default()
+            };
+            expected::after_recovery(&applied, needed_version(&applied)).is_some()
+        };
+        assert!(records_loss(3));
+        assert!(!records_loss(1));
     }
 }

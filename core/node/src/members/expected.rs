@@ -104,22 +104,3 @@ fn expectation(applied: &Applied, expected: usize, voters: usize) -> Option<Comm
         change: SafeguardChange::ExpectVoters(count),
     })
 }
-
-#[cfg(test)]
-mod tests {
-    use kingbus_log::members::Member;
-
-    use super::*;
-
-    #[test]
-    fn recovery_that_raises_the_version_records_the_lost_voters() {
-        let voters = (1..=3).map(|id| Member::voter(NodeId(id), format!("kb{id}:7307")));
-        let applied = Applied {
-            cluster_version: Version::FIFTH,
-            members: Members::new(voters.collect()),
-            ..Applied::default()
-        };
-        assert!(after_recovery(&applied, Version::FIFTH).is_none());
-        assert!(after_recovery(&applied, Version::SIXTH).is_some());
-    }
-}
