@@ -2,11 +2,13 @@
 
 use std::sync::Arc;
 
+use kingbus_api::failover::Fence;
 use kingbus_log::state::failover_state::Server;
-use kingbus_log::state::intents::{Demoted, Persisted};
+use kingbus_log::state::intents::{Demoted, Persisted, Promotion, Stage};
 
 use super::Planner;
 use super::conditions::{WriteRisk, write_risk};
+use crate::hooks::{Hook, HookEvent};
 use crate::mysql::{Action, Observation, SESSIONS_MAX};
 
 impl Planner<'_> {
@@ -108,6 +110,33 @@ impl Planner<'_> {
             let actions = self.evict(demoted, seen);
             self.change(&server, seen, actions);
         }
+    }
+
+    /// Runs the `fence` hook if the replaced source has become unreachable before its fence was complete.
+    /// Returns whether the promotion must wait for that.
+    pub(super) fn awaits_fence_hook(&mut self, promotion: &Promotion) -> bool {
+        let is_due = |origin: &&Server| {
+            let demoted = self.view.intents.demoted(origin);
+            self.view.hooks.fences
+                && promotion.stage == Stage::Connecting
+                && demoted.is_some_and(|demoted| demoted.fence == Fence::None)
+                && self.watch(origin).is_some_and(|watch| watch.is_silent())
+        };
+        let Some(origin) = promotion.origin.as_ref().filter(is_due) else {
+            return false;
+        };
+        let result = self.hook(Hook {
+            event: HookEvent::Fence,
+            operation: promotion.id,
+            from: Some(origin.clone()),
+            to: self.source(),
+        });
+        if result == Some(Ok(()))
+            && let Some(demoted) = self.intents().demoted_mut(origin)
+        {
+            demoted.fence = Fence::Hook;
+        }
+        true
     }
 
     /// Fences every server but `writer` and the source. Returns one that may still acknowledge writes.

@@ -73,7 +73,10 @@ impl Planner<'_> {
     pub(super) fn assert_hook(&self, hook: &Hook) {
         let is_due = match hook.event {
             HookEvent::Before => self.phase_towards(&hook.to) == Some(Phase::Preparing),
-            HookEvent::Fence => self.phase_towards(&hook.to) == Some(Phase::Detached),
+            HookEvent::Fence => {
+                self.phase_towards(&hook.to) == Some(Phase::Detached)
+                    || self.stage_of(&hook.to) == Some(Stage::Connecting)
+            }
             HookEvent::Promote => self.stage_of(&hook.to) == Some(Stage::Promoting),
             HookEvent::After => {
                 let mut queued = self.view.intents.hooks.iter();

@@ -48,7 +48,7 @@ enum PromotionError {
 impl Planner<'_> {
     pub(super) fn advance_promotion(&mut self, promotion: &Promotion) {
         let source = self.source();
-        if self.end_overdue_stage(promotion, &source) {
+        if self.end_overdue_stage(promotion, &source) || self.awaits_fence_hook(promotion) {
             return;
         }
         let is_releasing = self.release_test_commit(promotion, &source);

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use kingbus_api::failover::Fence;
 use kingbus_failover::mysql::Action;
 use kingbus_failover::{HookEvent, Task};
 use kingbus_log::state::intents::{Phase, Stage};
@@ -144,8 +145,12 @@ fn is_intended(facts: &Facts, task: &Task) -> bool {
     } else if let Some(server) = subject(task, &Action::SetOffline(true)) {
         let mut demoted = intents.demoted.iter();
         demoted.any(|old| old.offline && ServerId::at(&old.definition.host) == server)
-    } else if matches!(task, Task::Hook(hook) if hook.event == HookEvent::Fence) {
-        phase == Some(Phase::Detached)
+    } else if let Task::Hook(hook) = task
+        && hook.event == HookEvent::Fence
+    {
+        let former = hook.from.as_ref().and_then(|from| intents.demoted(from));
+        let is_unfenced = former.is_some_and(|former| former.fence == Fence::None);
+        phase == Some(Phase::Detached) || stage == Some(Stage::Connecting) && is_unfenced
     } else {
         subject(task, &Action::Fence) != Some(facts.source) || phase >= Some(Phase::Fencing)
     }
