@@ -103,10 +103,13 @@ fn report(client: &Client, policy: &NewFailover, text: &str) -> Result<()> {
         return message(&format!("{text}\nwarning: {warning}"));
     }
     message(text)?;
-    if client
-        .get(&endpoints::CANDIDATES)
-        .is_ok_and(|status| is_role_unpersisted(&status))
-    {
+    let status = client.get(&endpoints::CANDIDATES).map_err(|error| {
+        Incomplete(format!(
+            "The policy is saved, but the source's role could not be checked: {error:#}. See `kingbus \
+             candidates`."
+        ))
+    })?;
+    if is_role_unpersisted(&status) {
         let text = "The policy is saved, but the source may restart read-only until kingbus has persisted \
                     its role. See `kingbus candidates`.";
         bail!(Incomplete(text.to_owned()));
