@@ -14,6 +14,7 @@ use serde::Serialize;
 
 use crate::integrity::Mismatch;
 use crate::reconciler::Reconciler;
+use crate::recovery::MAY_HAVE_REPLACED;
 use crate::servers::Watch;
 use crate::topology::Topology;
 use crate::view::View;
@@ -127,8 +128,12 @@ impl LagMonitor {
             return None;
         }
         if let Some(reason) = stop_reason(topology, server, watch) {
-            let stopped_ms = topology.view.ms_since(*self.stopped_since.get(server)?);
             let text = format!("Candidate {server} {reason}.");
+            if topology.view.safeguards().is_unchecked(server) && watch.seen.is_none() {
+                let text = format!("{text} {MAY_HAVE_REPLACED}");
+                return Some((Kind::CandidateNotReplicating, text));
+            }
+            let stopped_ms = topology.view.ms_since(*self.stopped_since.get(server)?);
             return (stopped_ms > GRACE_MS).then_some((Kind::CandidateNotReplicating, text));
         }
         let channel = topology.own_channel(server, watch.current()?);

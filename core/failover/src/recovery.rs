@@ -9,6 +9,10 @@ use crate::checks::gtids;
 use crate::mysql::Observation;
 use crate::topology::Topology;
 
+/// What an unreachable candidate may hide.
+pub(crate) const MAY_HAVE_REPLACED: &str = "It has been unreachable since the recovery. If it had replaced \
+    the source just before, its transactions are missing: stop the applications' writes until it is back.";
+
 impl Topology<'_> {
     /// Explains why the source in a recovered log cannot be confirmed, and what to do.
     pub(crate) fn recovery_conflict(&self) -> Option<String> {
@@ -21,6 +25,16 @@ impl Topology<'_> {
             "The recovered log names {source} as the source, but {reason}. Ingest and failover are \
              suspended. Run `kingbus source set` with the server that applications last wrote to."
         ))
+    }
+
+    /// Returns the servers that could not be asked whether they have replaced the source. One with a record
+    /// against it would not have been promoted.
+    pub(crate) fn unchecked_servers(&self) -> Vec<Server> {
+        let quarantined = &self.view.safeguards().quarantined;
+        self.others()
+            .filter(|(server, watch)| watch.seen.is_none() && !quarantined.contains_key(server))
+            .map(|(server, _)| server.clone())
+            .collect()
     }
 
     fn sign_of_failover(&self, source: &Server) -> Option<String> {

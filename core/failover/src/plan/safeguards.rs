@@ -11,13 +11,23 @@ use super::redate::ROLE;
 use crate::integrity::Account;
 use crate::mysql::{Action, Observation, Privilege};
 use crate::reconciler::Proposal;
+use crate::recovery::MAY_HAVE_REPLACED;
 
 impl Planner<'_> {
     /// Resumes ingest and failover after a recovery, unless the servers contradict the log.
     pub(super) fn confirm_source(&mut self) {
-        if self.topology().recovery_conflict().is_none() {
-            self.propose_safeguard(SafeguardChange::ConfirmSource);
+        if self.topology().recovery_conflict().is_some() {
+            return;
         }
+        for server in self.topology().unchecked_servers() {
+            let text = format!("Resuming although {server} cannot be checked. {MAY_HAVE_REPLACED}");
+            self.log(true, text);
+            self.propose_safeguard(SafeguardChange::Quarantine(
+                server,
+                Some(Quarantine::Unchecked),
+            ));
+        }
+        self.propose_safeguard(SafeguardChange::ConfirmSource);
     }
 
     pub(super) fn record_quarantines(&mut self) {

@@ -38,6 +38,8 @@ pub enum Quarantine {
     AccountLost,
     /// It has been added as a candidate, and has not yet been seen to belong to this stream.
     New,
+    /// It has been unreachable since the log was recovered, and may have been the source before that.
+    Unchecked,
 }
 
 /// It is stored as it is, so new variants go at the end.
@@ -62,6 +64,10 @@ impl Safeguards {
 
     pub fn is_new(&self, server: &Server) -> bool {
         self.quarantined.get(server) == Some(&Quarantine::New)
+    }
+
+    pub fn is_unchecked(&self, server: &Server) -> bool {
+        self.quarantined.get(server) == Some(&Quarantine::Unchecked)
     }
 
     pub fn missing_tables(&self, server: &Server) -> &[String] {
