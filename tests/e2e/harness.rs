@@ -12,7 +12,7 @@ use kingbus_harness::wait::seconds;
 use kingbus_harness::{binlog, load, wait};
 
 #[test]
-fn replica_behind_a_proxy_stops_and_resumes() {
+fn slow_replica_behind_a_proxy_stops_and_resumes() {
     let scratch = Scratch::new("harness");
     let source = Server::start(&scratch, "source", &[]);
     let replica = Server::start(&scratch, "replica", &[]);

@@ -63,7 +63,7 @@ fn each_node_alerts_on_dead_nodes_and_a_dead_source() {
 }
 
 #[test]
-fn wrong_password_and_frozen_nodes_alert_until_resolved() {
+fn slow_wrong_password_and_frozen_nodes_alert_until_resolved() {
     let mut stage = Topology::new("findings-frozen", 3, &[]);
     let follower = (stage.cluster.leader() + 1) % 3;
     let others = [(follower + 1) % 3, (follower + 2) % 3];

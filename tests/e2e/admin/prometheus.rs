@@ -102,7 +102,7 @@ fn fill(source: &Server) {
 }
 
 #[test]
-fn warnings_fire_while_their_text_changes_and_resolve() {
+fn slow_warnings_fire_while_their_text_changes_and_resolve() {
     let scratch = Scratch::new("prometheus");
     let mut cluster = Cluster::prepare(&scratch, 3, false);
     // A size limit takes effect only once it would free a segment.

@@ -68,7 +68,7 @@ fn every_page_works_and_shows_hostile_names_as_text() {
 }
 
 #[test]
-fn operator_runs_a_cluster_through_a_switchover_a_failover_and_an_outage() {
+fn slow_operator_runs_a_cluster_through_a_switchover_a_failover_and_an_outage() {
     let layout = Layout {
         nodes: 3,
         servers: 3,

@@ -40,7 +40,7 @@ fn numbers(directory: &Path) -> Vec<u64> {
 }
 
 #[test]
-fn files_are_dumped_imported_and_verified() {
+fn slow_files_are_dumped_imported_and_verified() {
     let scratch = Scratch::new("files");
     let archive = scratch.directory("archive");
     let (mut cluster, source) = stage(&scratch, 1, &(in_directory(&archive) + "required = true\n"));
@@ -201,7 +201,7 @@ fn files_are_dumped_imported_and_verified() {
 }
 
 #[test]
-fn real_files_of_old_and_new_servers_are_imported_or_refused_with_the_reason() {
+fn slow_real_files_of_old_and_new_servers_are_imported_or_refused_with_the_reason() {
     let scratch = Scratch::new("import");
     let mut cluster = Cluster::prepare(&scratch, 1, false);
     let (config, file) = (cluster.nodes[0].config(), scratch.path().join("old.000007"));

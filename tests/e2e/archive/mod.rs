@@ -121,7 +121,7 @@ fn assert_archived(node: &Node, source: &Server, to: &Path) {
 }
 
 #[test]
-fn new_leader_resumes_archiving_and_errors_are_reported() {
+fn slow_new_leader_resumes_archiving_and_errors_are_reported() {
     let scratch = Scratch::new("archive");
     let directory = scratch.directory("archive");
     let (mut cluster, source) = stage(&scratch, 3, &in_directory(&directory));

@@ -42,7 +42,7 @@ fn changes(node: &Node, after: &str) -> Vec<String> {
 }
 
 #[test]
-fn clients_read_through_a_failing_encrypted_bucket_and_a_new_cluster_imports_it() {
+fn slow_clients_read_through_a_failing_encrypted_bucket_and_a_new_cluster_imports_it() {
     let scratch = Scratch::new("one-log");
     let s3 = S3::start(&scratch, "binlog");
     let ((endpoint, is_down), key) = (s3.unreliable(), scratch.path().join("key"));

@@ -101,7 +101,7 @@ fn write_certificates(directory: &Path) {
 }
 
 #[test]
-fn minio_with_a_private_ca_an_object_lock_and_renewed_credentials() {
+fn slow_minio_with_a_private_ca_an_object_lock_and_renewed_credentials() {
     let scratch = Scratch::new("archive-minio");
     let (certificates, (user, secret)) = (scratch.directory("certificates"), MINIO_KEYS);
     write_certificates(&certificates);
@@ -170,7 +170,7 @@ fn minio_with_a_private_ca_an_object_lock_and_renewed_credentials() {
 }
 
 #[test]
-fn azurite_with_an_account_key() {
+fn slow_azurite_with_an_account_key() {
     let scratch = Scratch::new("archive-azurite");
     let (port, (account, key)) = (ports::free().to_string(), AZURE_KEYS);
     let mut azurite = installed("azurite/node_modules/.bin/azurite-blob");

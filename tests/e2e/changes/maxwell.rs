@@ -19,7 +19,7 @@ const FLAGS: &[&str] = &["--sql-mode=", "--default-time-zone=+00:00"];
 const DIFFERENCES: &str = include_str!("maxwell.txt");
 
 #[test]
-fn format_differs_from_maxwell_only_as_documented() {
+fn slow_format_differs_from_maxwell_only_as_documented() {
     let scratch = Scratch::new("maxwell");
     let source = Server::start_version(&scratch, "source", Version::V8_0, FLAGS);
     cdc_tools::create_account(&source);

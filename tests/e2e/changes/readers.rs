@@ -149,7 +149,7 @@ fn masked_and_unlisted_columns_stay_hidden_in_every_response_after_renames() {
 }
 
 #[test]
-fn stalled_readers_do_not_block_others() {
+fn slow_stalled_readers_do_not_block_others() {
     let mut stage = Topology::new("stalled", 1, FLAGS);
     stage.replica.stop();
     stage.source.run(&[

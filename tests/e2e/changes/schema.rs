@@ -88,7 +88,7 @@ fn assert_named(lines: &[Value]) -> usize {
 }
 
 #[test]
-fn history_names_columns_as_the_server_does_through_purges_and_restarts() {
+fn slow_history_names_columns_as_the_server_does_through_purges_and_restarts() {
     let mut stage = Topology::new("schema", 3, &["--sql-mode="]);
     stage.replica.stop();
     stage.source.run(&[

@@ -31,7 +31,7 @@ mysql --host=127.0.0.1 --port=3336 --user=root -Ne "SELECT GROUP_CONCAT(item) FR
 "#;
 
 #[test]
-fn commands_run_as_printed() {
+fn slow_commands_run_as_printed() {
     let steps = [
         "1. Start a source",
         "2. Start kingbus",

@@ -79,7 +79,7 @@ fn single_node_cannot_transfer_leadership() {
 }
 
 #[test]
-fn leader_with_a_poor_source_connection_transfers_leadership() {
+fn slow_leader_with_a_poor_source_connection_transfers_leadership() {
     let versions = Versions::new(V8_4, V9_7);
     let scratch = Scratch::new("way");
     let cluster = Cluster::start(&scratch, 3);

@@ -62,7 +62,7 @@ fn nobody_between_two_nodes_can_read_the_binlog() {
 }
 
 #[test]
-fn rolling_secret_rotation_under_load() {
+fn slow_rolling_secret_rotation_under_load() {
     const NEW: &str = "another secret, for the next years";
     let scratch = Scratch::new("secret");
     let source = Server::start(&scratch, "source", &[]);

@@ -43,7 +43,7 @@ fn serves_alone(node: &mut Node) {
 }
 
 #[test]
-fn copy_of_a_node_beside_the_original_is_noticed() {
+fn slow_copy_of_a_node_beside_the_original_is_noticed() {
     let scratch = Scratch::new("doubled");
     let mut cluster = Cluster::start(&scratch, 3);
 

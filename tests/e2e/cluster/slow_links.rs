@@ -36,7 +36,7 @@ fn field(cluster: &Cluster, stream: &str, name: &str) -> u64 {
 }
 
 #[test]
-fn backlog_crosses_slow_links_once_and_without_an_election() {
+fn slow_backlog_crosses_slow_links_once_and_without_an_election() {
     let scratch = Scratch::new("slow-links");
     let (cluster, sources) = start(&scratch);
     let terms = STREAMS.map(|stream| field(&cluster, stream, "term"));

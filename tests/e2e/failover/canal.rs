@@ -9,12 +9,12 @@ use kingbus_harness::replica_set::{Clients, HaProxy, Layout, ReplicaSet, Workloa
 use kingbus_harness::wait;
 
 #[test]
-fn canal_delivers_every_acknowledged_row_on_8_0() {
+fn slow_canal_delivers_every_acknowledged_row_on_8_0() {
     delivers_every_acknowledged_row(Version::V8_0);
 }
 
 #[test]
-fn canal_delivers_every_acknowledged_row_on_mariadb() {
+fn slow_canal_delivers_every_acknowledged_row_on_mariadb() {
     delivers_every_acknowledged_row(Version::Maria10_11);
 }
 

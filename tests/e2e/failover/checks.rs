@@ -21,7 +21,7 @@ fn candidate_on_9_7_is_checked_and_can_be_forced() {
 }
 
 #[test]
-fn grant_for_a_newer_candidate_works_on_a_5_7_source() {
+fn slow_grant_for_a_newer_candidate_works_on_a_5_7_source() {
     let set = start(Versions::all(V5_7).with_candidate(V8_0));
     grant_as_told(&set);
     set.source(&["switch"]);
@@ -29,7 +29,7 @@ fn grant_for_a_newer_candidate_works_on_a_5_7_source() {
 }
 
 #[test]
-fn candidate_that_cannot_be_connected_to_kingbus_is_blocked() {
+fn slow_candidate_that_cannot_be_connected_to_kingbus_is_blocked() {
     let mut set = start(Versions::all(V5_7));
     grant_as_told(&set);
     let config = fs::read_to_string(set.cluster.nodes[0].config()).expect("it was written");

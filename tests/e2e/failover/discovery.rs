@@ -13,7 +13,7 @@ use super::{assert_contains, wait_writer, write};
 const SERVICE: &str = "_mysql._tcp.shop.test";
 
 #[test]
-fn srv_candidate_takes_over_and_an_external_promotion_is_followed() {
+fn slow_srv_candidate_takes_over_and_an_external_promotion_is_followed() {
     let layout = Layout {
         versions: Versions::all(Version::V8_4),
         ..Layout::PAIR

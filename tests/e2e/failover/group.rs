@@ -16,7 +16,7 @@ const VERSIONS: Versions = Versions::all(Version::V8_4).source_min(Version::V8_0
 const GROUP: &str = "aaaaaaaa-bbbb-cccc-dddd-eeeeeeeeeeee";
 
 #[test]
-fn group_is_followed_and_never_reconfigured() {
+fn slow_group_is_followed_and_never_reconfigured() {
     let mut set = start_group();
     set.configure("set", 1);
     set.wait_source(1);

@@ -113,7 +113,7 @@ fn command_vetoes_is_retried_can_be_skipped_and_fences() {
 }
 
 #[test]
-fn command_is_killed_with_its_children_at_the_timeout() {
+fn slow_command_is_killed_with_its_children_at_the_timeout() {
     let mut set = ReplicaSet::start("hook-timeout", LAYOUT);
     let late = set.scratch.path().join("late");
     set.reconfigure(
@@ -184,7 +184,7 @@ fn webhook_vetoes_a_switchover_or_promotes() {
 }
 
 #[test]
-fn faulty_promote_hook_raises_only_true_alerts() {
+fn slow_faulty_promote_hook_raises_only_true_alerts() {
     let mut set = ReplicaSet::start("faulty-promote-hook", LAYOUT);
     let (listener, port) = ports::listen();
     set.reconfigure(

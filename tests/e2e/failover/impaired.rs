@@ -30,7 +30,7 @@ const INSERT_BLOBS: &str = "INSERT INTO shop.blobs (v) \
     SELECT REPEAT('x', 10000) FROM n";
 
 #[test]
-fn source_with_a_full_disk_is_named_and_replaced() {
+fn slow_source_with_a_full_disk_is_named_and_replaced() {
     let mut set = ReplicaSet::start("full-source", LAYOUT);
     let Some(small) = set.servers[0].restart_on_small_disk() else {
         return;
@@ -89,7 +89,7 @@ fn half_a_transaction_does_not_hold_up_the_promotion() {
 }
 
 #[test]
-fn only_copy_is_awaited_while_its_applier_is_blocked() {
+fn slow_only_copy_is_awaited_while_its_applier_is_blocked() {
     let layout = Layout {
         servers: 3,
         semi_sync: false,
@@ -151,7 +151,7 @@ fn source_that_rejects_the_password_is_replaced_when_it_dies() {
 }
 
 #[test]
-fn attached_source_outlives_its_node() {
+fn slow_attached_source_outlives_its_node() {
     let mut set = ReplicaSet::start("attached-moves", Layout { nodes: 3, ..LAYOUT });
     set.wait_ready(1);
     set.source(&["switch", "--attach-old-source"]);
@@ -164,7 +164,7 @@ fn attached_source_outlives_its_node() {
 }
 
 #[test]
-fn candidate_of_a_private_stream_catches_up_with_its_own_account() {
+fn slow_candidate_of_a_private_stream_catches_up_with_its_own_account() {
     let mut set = ReplicaSet::start("private-stream", Layout { nodes: 3, ..LAYOUT });
     set.source(&["remove", &set.address(1)]);
     assert_contains(&set.source(&ARM), &["no candidate", "fence"]);

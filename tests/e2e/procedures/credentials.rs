@@ -37,7 +37,7 @@ fn reconnect(replica: &Server, options: &str) {
 }
 
 #[test]
-fn rotating_the_password_and_then_the_secret_changes_nothing_else() {
+fn slow_rotating_the_password_and_then_the_secret_changes_nothing_else() {
     let mut production = Production::start("rotations", 3);
     let with_host = format!("source set --host {}", production.set.address(0));
     for (command, password) in [("source set", "second"), (&with_host, "third")] {
@@ -75,7 +75,7 @@ fn rotating_the_password_and_then_the_secret_changes_nothing_else() {
 }
 
 #[test]
-fn rotating_client_credentials_changes_nothing_else() {
+fn slow_rotating_client_credentials_changes_nothing_else() {
     let mut production = Production::start("credentials", 3);
     for (old, new) in [("none", "first"), ("first", "second")] {
         let keys = |name| {
@@ -129,7 +129,7 @@ fn rotating_client_credentials_changes_nothing_else() {
 }
 
 #[test]
-fn rotating_certificates_and_the_archive_key_changes_nothing_else() {
+fn slow_rotating_certificates_and_the_archive_key_changes_nothing_else() {
     let mut production = Production::start("certificates", 3);
     let directory = production.set.scratch.directory("certificates");
     let mut before = "no keys yet".to_owned();

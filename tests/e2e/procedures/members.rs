@@ -10,7 +10,7 @@ use super::{Production, edit_config, until};
 
 /// `rolling_upgrade.rs` does this with the released binaries.
 #[test]
-fn rolling_upgrade_and_a_new_address_change_nothing_else() {
+fn slow_rolling_upgrade_and_a_new_address_change_nothing_else() {
     let mut production = Production::start("rolling", 3);
     let leader = production.set.cluster.leader();
     for at in [1, 2, 0].map(|offset| (leader + offset) % 3) {
@@ -47,7 +47,7 @@ fn rolling_upgrade_and_a_new_address_change_nothing_else() {
 }
 
 #[test]
-fn growing_from_one_node_to_three_changes_nothing_else() {
+fn slow_growing_from_one_node_to_three_changes_nothing_else() {
     let mut production = Production::start("growth", 1);
     production.set.cluster.enable_clustering();
     production.check("add [cluster]");
@@ -75,7 +75,7 @@ fn growing_from_one_node_to_three_changes_nothing_else() {
 }
 
 #[test]
-fn replacing_disks_and_nodes_changes_nothing_else() {
+fn slow_replacing_disks_and_nodes_changes_nothing_else() {
     let mut production = Production::start("replacements", 3);
     let cluster = &mut production.set.cluster;
     let at = (cluster.leader() + 1) % 3;
@@ -99,7 +99,7 @@ fn replacing_disks_and_nodes_changes_nothing_else() {
 }
 
 #[test]
-fn recovery_changes_nothing_else_and_the_lost_nodes_stand_down() {
+fn slow_recovery_changes_nothing_else_and_the_lost_nodes_stand_down() {
     let mut production = Production::start("recovery", 3);
     let mut lost = production.set.cluster.nodes.split_off(1);
     lost.iter_mut().for_each(Node::kill);
@@ -129,7 +129,7 @@ fn recovery_changes_nothing_else_and_the_lost_nodes_stand_down() {
 }
 
 #[test]
-fn node_without_join_stands_down_and_never_takes_the_source() {
+fn slow_node_without_join_stands_down_and_never_takes_the_source() {
     let mut production = Production::start("stray", 3);
     let set = &mut production.set;
     set.cluster.join(&set.scratch);

@@ -218,7 +218,7 @@ fn with_keys(config: &str, section: &str, lines: &str) -> String {
 }
 
 #[test]
-fn routine_commands_change_nothing_else() {
+fn slow_routine_commands_change_nothing_else() {
     let mut production = Production::start("routine", 3);
     production.check("configure an archive");
     production

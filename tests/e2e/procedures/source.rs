@@ -7,7 +7,7 @@ use kingbus_harness::replica_set::persist;
 use super::Production;
 
 #[test]
-fn switchover_and_replacement_by_hand_change_nothing_else() {
+fn slow_switchover_and_replacement_by_hand_change_nothing_else() {
     let mut production = Production::start("switchover", 3);
     production.check("configure an archive");
     production.run("switchover --attach-old-source", None);

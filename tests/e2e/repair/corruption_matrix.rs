@@ -57,7 +57,7 @@ const CORRUPTION_KINDS: [CorruptionKind; 5] = [
 ];
 
 #[test]
-fn every_corruption_in_every_structure_is_repaired_under_load() {
+fn slow_every_corruption_in_every_structure_is_repaired_under_load() {
     let pairs = STRUCTURES.len() * CORRUPTION_KINDS.len();
     let rounds =
         std::env::var("ROUNDS").map_or(pairs, |rounds| rounds.parse().expect("ROUNDS is a number"));

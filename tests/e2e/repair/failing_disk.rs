@@ -149,7 +149,7 @@ fn stop_third(cluster: &mut Cluster) -> PathBuf {
 }
 
 #[test]
-fn a_leader_rewrites_bad_blocks_of_a_slow_disk_and_stays_the_leader() {
+fn slow_leader_rewrites_bad_blocks_of_a_slow_disk_and_stays_the_leader() {
     let scratch = Scratch::new("failing-disk");
     let (mut cluster, source) = stage(&scratch, 3, |node| node.configure(EAGER));
     (11..30).for_each(|mark| insert(&cluster, &source, mark));

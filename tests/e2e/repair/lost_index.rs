@@ -10,7 +10,7 @@ use kingbus_harness::{disk, wait};
 use super::{insert, number, stage};
 
 #[test]
-fn a_node_without_its_index_makes_a_quorum_while_it_reads_its_log() {
+fn slow_node_without_its_index_makes_a_quorum_while_it_reads_its_log() {
     let scratch = Scratch::new("lost-index");
     let (mut cluster, source) = stage(&scratch, 3, |_| {});
     let data = cluster.nodes[0].data();

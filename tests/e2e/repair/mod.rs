@@ -152,7 +152,7 @@ fn startup_skips_corruption_in_the_open_segment() {
 }
 
 #[test]
-fn data_lost_on_all_nodes_is_reported_and_never_skipped() {
+fn slow_data_lost_on_all_nodes_is_reported_and_never_skipped() {
     let scratch = Scratch::new("lost");
     let (mut cluster, source) = stage(&scratch, 3, |node| node.configure(EAGER));
     let (all, uuid) = (

@@ -80,7 +80,7 @@ fn survives<T>(node: &mut Node, what: &str, load: T) {
 }
 
 #[test]
-fn abuse_of_every_connection_slot_stays_below_1_gib() {
+fn slow_abuse_of_every_connection_slot_stays_below_1_gib() {
     let mut files = getrlimit(Resource::Nofile);
     files.current = files.maximum;
     setrlimit(Resource::Nofile, files).expect("the hard limit");

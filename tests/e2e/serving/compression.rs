@@ -37,7 +37,7 @@ fn node_for_compressed(scratch: &Scratch) -> Cluster {
 }
 
 #[test]
-fn replicas_follow_by_each_algorithm_and_uncompressed_ones_can_be_forbidden() {
+fn slow_replicas_follow_by_each_algorithm_and_uncompressed_ones_can_be_forbidden() {
     // The choice of algorithm needs 8.0.
     let versions = Versions::new(V8_0, V8_4).replica_min(V8_0);
     let scratch = Scratch::new("compression");

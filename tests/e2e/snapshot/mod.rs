@@ -23,12 +23,12 @@ fn copy_survives_kills_and_a_failover_on_8_4() {
 }
 
 #[test]
-fn older_copy_survives_kills_and_a_failover_on_8_0() {
+fn slow_older_copy_survives_kills_and_a_failover_on_8_0() {
     copy_survives_kills_and_a_failover(Version::V8_0);
 }
 
 #[test]
-fn older_copy_survives_kills_and_a_failover_on_5_7() {
+fn slow_older_copy_survives_kills_and_a_failover_on_5_7() {
     copy_survives_kills_and_a_failover(Version::V5_7);
 }
 

@@ -12,7 +12,7 @@ use kingbus_harness::scratch::cache;
 use kingbus_harness::{debezium, tree, wait};
 
 #[test]
-fn debezium_and_zongji_end_with_the_rows_of_the_source() {
+fn slow_debezium_and_zongji_end_with_the_rows_of_the_source() {
     let versions = Versions::all(Version::V8_4).source_min(Version::V8_0);
     let stage = Stage::start("tools", 1, versions, &[]);
     let (node, replica) = (

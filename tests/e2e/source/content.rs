@@ -91,7 +91,7 @@ fn a_source_without_checksums_is_served_as_it_is() {
 }
 
 #[test]
-fn events_around_and_far_above_the_packet_size_arrive_whole() {
+fn slow_events_around_and_far_above_the_packet_size_arrive_whole() {
     let versions = Versions::new(V5_7, V8_0);
     let stage = Topology::start("packets", 3, versions, &[SEMI_SYNC]);
     stage.source.semi_sync_on();
@@ -140,7 +140,7 @@ fn longest_event(source: &Server) -> usize {
 }
 
 #[test]
-fn a_300_mb_transaction_survives_a_cut_in_its_middle_in_bounded_memory() {
+fn slow_300_mb_transaction_survives_a_cut_in_its_middle_in_bounded_memory() {
     let scratch = Scratch::new("huge");
     let cluster = Cluster::start(&scratch, 3);
     let source = Server::start(&scratch, "source", &[SEMI_SYNC]);

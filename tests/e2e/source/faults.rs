@@ -38,7 +38,7 @@ fn wait_error(cluster: &Cluster, word: &str) -> String {
 }
 
 #[test]
-fn replication_resumes_after_a_source_restart_or_outage() {
+fn slow_replication_resumes_after_a_source_restart_or_outage() {
     let versions = Versions::new(V8_0, V8_4);
     let scratch = Scratch::new("away");
     let cluster = Cluster::start(&scratch, 3);

@@ -100,7 +100,7 @@ fn replication_continues_after_a_reset_before_the_first_transaction() {
 }
 
 #[test]
-fn a_replica_gets_an_error_for_gtids_that_were_never_in_the_sources_binlog() {
+fn slow_replica_gets_an_error_for_gtids_that_were_never_in_the_sources_binlog() {
     // 5.7 cannot add to `gtid_purged`.
     let versions = Versions::new(V8_0, V9_7).source_min(V8_0);
     let stage = Topology::start("loaded", 1, versions, &[]);
@@ -145,7 +145,7 @@ fn a_replica_gets_an_error_for_gtids_that_were_never_in_the_sources_binlog() {
 }
 
 #[test]
-fn a_source_without_checksums_is_followed_again_after_each_restart() {
+fn slow_source_without_checksums_is_followed_again_after_each_restart() {
     let versions = Versions::all(V5_7);
     let mut stage = Topology::start("unchecked", 1, versions, &["--binlog-checksum=NONE"]);
     prepare(&stage.source);

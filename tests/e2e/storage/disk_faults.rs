@@ -178,7 +178,7 @@ fn a_full_disk_alerts_corrupts_nothing_and_resumes_when_space_is_freed() {
 }
 
 #[test]
-fn one_full_node_of_three_frees_itself() {
+fn slow_one_full_node_of_three_frees_itself() {
     let scratch = Scratch::new("one_full");
     let source = Server::start(&scratch, "source", &[]);
     let mut cluster = Cluster::prepare(&scratch, 3, false);
@@ -230,7 +230,7 @@ fn one_full_node_of_three_frees_itself() {
 }
 
 #[test]
-fn a_purge_frees_a_nearly_full_disk() {
+fn slow_purge_frees_a_nearly_full_disk() {
     let scratch = Scratch::new("fills");
     let source = Server::start(&scratch, "source", &[]);
     let mut cluster = Cluster::prepare(&scratch, 1, false);

@@ -128,7 +128,7 @@ fn a_replica_gets_the_purged_gtids_error_and_a_lagging_node_catches_up() {
 
 /// A stalled reader pins the binlog that it has not received, for a grace period.
 #[test]
-fn alert_names_the_reader_that_pins_old_binlog() {
+fn slow_alert_names_the_reader_that_pins_old_binlog() {
     let versions = Versions::all(V5_7);
     let stage = Topology::start("held", 1, versions, &[]);
     stage.source.run(&[

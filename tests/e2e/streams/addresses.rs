@@ -22,7 +22,7 @@ fn update(node: &Node, through: &Node) -> String {
 }
 
 #[test]
-fn nodes_move_to_other_addresses_with_their_data() {
+fn slow_nodes_move_to_other_addresses_with_their_data() {
     let scratch = Scratch::new("streams-addresses");
     let mut cluster = Cluster::start(&scratch, 3);
     let source = cluster.nodes[0].add_scripted("a", json!({}));

@@ -184,7 +184,7 @@ fn one_run_recovers_the_streams_on_all_survivors() {
 }
 
 #[test]
-fn survivor_with_a_later_history_is_kept_out() {
+fn slow_survivor_with_a_later_history_is_kept_out() {
     let scratch = Scratch::new("fleet-diverged");
     let mut cluster = Cluster::start(&scratch, 3);
     run(&cluster.nodes[0], "stream create a");

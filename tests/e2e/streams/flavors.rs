@@ -9,7 +9,7 @@ use kingbus_harness::scratch::Scratch;
 use super::{run, seen_by};
 
 #[test]
-fn mysql_replica_ignores_a_mariadb_greeting_and_a_connector_is_refused() {
+fn slow_mysql_replica_ignores_a_mariadb_greeting_and_a_connector_is_refused() {
     let scratch = Scratch::new("streams-flavors");
     let cluster = Cluster::start(&scratch, 1);
     let node = &cluster.nodes[0];

@@ -22,7 +22,7 @@ fn list(node: &Node, line: &str) -> Vec<Value> {
 }
 
 #[test]
-fn rolling_restart_halts_before_it_stops_a_stream() {
+fn slow_rolling_restart_halts_before_it_stops_a_stream() {
     let scratch = Scratch::new("streams-rolling");
     let mut cluster = Cluster::start(&scratch, 5);
     let [first, second, third, fourth, _] = &mut cluster.nodes[..] else {
@@ -153,7 +153,7 @@ fn commands_cover_streams_that_the_node_does_not_store() {
 }
 
 #[test]
-fn mistaken_placement_on_a_dead_node_is_a_partial_job() {
+fn slow_mistaken_placement_on_a_dead_node_is_a_partial_job() {
     let scratch = Scratch::new("streams-partial");
     let mut cluster = Cluster::start(&scratch, 3);
     let leader = cluster.leader();
@@ -171,7 +171,7 @@ fn mistaken_placement_on_a_dead_node_is_a_partial_job() {
 }
 
 #[test]
-fn mistaken_name_uuid_and_address_are_reported() {
+fn slow_mistaken_name_uuid_and_address_are_reported() {
     let scratch = Scratch::new("streams-mistakes");
     let cluster = Cluster::start(&scratch, 3);
     let [first, second, _] = &cluster.nodes[..] else {
@@ -206,7 +206,7 @@ fn mistaken_name_uuid_and_address_are_reported() {
 }
 
 #[test]
-fn rolling_rotation_of_the_secret_covers_all_streams() {
+fn slow_rolling_rotation_of_the_secret_covers_all_streams() {
     let scratch = Scratch::new("streams-secret");
     let mut cluster = Cluster::start(&scratch, 3);
     let source = cluster.nodes[0].add_scripted("far", json!({ "nodes": [3] }));

@@ -63,7 +63,7 @@ fn stream_follows_zones_moves_and_drains() {
 }
 
 #[test]
-fn recovery_restores_a_stream_from_its_last_copy() {
+fn slow_recovery_restores_a_stream_from_its_last_copy() {
     let scratch = Scratch::new("streams-recovery");
     let mut cluster = Cluster::start(&scratch, 3);
     let source = cluster.nodes[0].add_scripted("a", json!({}));

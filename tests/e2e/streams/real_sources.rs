@@ -13,7 +13,7 @@ use serde_json::json;
 use super::{attempt, run};
 
 #[test]
-fn three_versions_beside_a_hundred_scripted_sources() {
+fn slow_three_versions_beside_a_hundred_scripted_sources() {
     let versions = [Version::V8_0, Version::V5_7, Version::V8_4];
     let scratch = Scratch::new("streams");
     let (archive, hook) = (scratch.directory("archive"), scratch.path().join("hook"));

@@ -33,7 +33,7 @@ fn discard_default(node: &Node) {
 }
 
 #[test]
-fn forgotten_survivor_with_a_newer_log_keeps_its_stream() {
+fn slow_forgotten_survivor_with_a_newer_log_keeps_its_stream() {
     let scratch = Scratch::new("fleet-forgotten-newer");
     let mut cluster = Cluster::start(&scratch, 3);
     let [first, second, third] = &mut cluster.nodes[..] else {
@@ -111,17 +111,17 @@ fn split_and_merge(name: &str, are_named: bool) {
 }
 
 #[test]
-fn split_of_default_is_merged() {
+fn slow_split_of_default_is_merged() {
     split_and_merge("fleet-split-default", true);
 }
 
 #[test]
-fn split_of_all_streams_is_merged() {
+fn slow_split_of_all_streams_is_merged() {
     split_and_merge("fleet-split-all", false);
 }
 
 #[test]
-fn lost_node_that_runs_raises_no_critical_alert() {
+fn slow_lost_node_that_runs_raises_no_critical_alert() {
     let scratch = Scratch::new("fleet-lost-runs");
     let mut cluster = Cluster::start(&scratch, 3);
     let _source = cluster.nodes[0].add_scripted("a", json!({}));
@@ -156,7 +156,7 @@ fn four_nodes(scratch: &Scratch, nodes: [u64; 3]) -> (Cluster, Arc<ScriptedSourc
 }
 
 #[test]
-fn removal_names_a_stream_without_quorum_and_leaves_it_enough_nodes() {
+fn slow_removal_names_a_stream_without_quorum_and_leaves_it_enough_nodes() {
     let scratch = Scratch::new("fleet-removal");
     let (mut cluster, source) = four_nodes(&scratch, [1, 3, 4]);
     let [first, _, third, fourth] = &mut cluster.nodes[..] else {
@@ -177,7 +177,7 @@ fn removal_names_a_stream_without_quorum_and_leaves_it_enough_nodes() {
 }
 
 #[test]
-fn drain_without_quorum_leads_to_a_recovery() {
+fn slow_drain_without_quorum_leads_to_a_recovery() {
     let scratch = Scratch::new("fleet-stuck-drain");
     let (mut cluster, source) = four_nodes(&scratch, [1, 3, 4]);
     let [first, _, third, fourth] = &mut cluster.nodes[..] else {
@@ -213,7 +213,7 @@ fn drain_without_quorum_leads_to_a_recovery() {
 }
 
 #[test]
-fn node_that_was_removed_while_down_reports_no_outage() {
+fn slow_node_that_was_removed_while_down_reports_no_outage() {
     let scratch = Scratch::new("fleet-removed-returns");
     let (mut cluster, _source) = four_nodes(&scratch, [1, 2, 4]);
     let [first, _, _, fourth] = &mut cluster.nodes[..] else {
@@ -233,7 +233,7 @@ fn node_that_was_removed_while_down_reports_no_outage() {
 }
 
 #[test]
-fn drained_node_is_ready_until_it_is_removed() {
+fn slow_drained_node_is_ready_until_it_is_removed() {
     let scratch = Scratch::new("fleet-removed-ready");
     let (mut cluster, source) = four_nodes(&scratch, [1, 2, 4]);
     let [first, _, _, fourth] = &mut cluster.nodes[..] else {
@@ -250,7 +250,7 @@ fn drained_node_is_ready_until_it_is_removed() {
 }
 
 #[test]
-fn failed_creation_leaves_no_misleading_advice() {
+fn slow_failed_creation_leaves_no_misleading_advice() {
     let scratch = Scratch::new("fleet-failed-creation");
     let mut cluster = archiving(&scratch, 1, &scratch.directory("archive"));
     cluster.bootstrap();

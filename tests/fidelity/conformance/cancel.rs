@@ -11,7 +11,7 @@ use kingbus_source::Reply;
 use mysql::prelude::Queryable;
 
 #[test]
-fn only_mariadb_acknowledges_a_canceled_commit() {
+fn slow_only_mariadb_acknowledges_a_canceled_commit() {
     for (real, model) in [
         (Version::V8_4, model::Version::V8_4),
         (Version::Maria11_8, model::Version::MariaDb),

@@ -16,7 +16,7 @@ use super::installed;
 const WRITE: &str = "INSERT INTO shop.writes (client, attempt) VALUES (1, 1)";
 
 #[test]
-fn mariadb_restarts_writable_while_its_promotion_is_held_back() {
+fn slow_mariadb_restarts_writable_while_its_promotion_is_held_back() {
     installed(&[Version::Maria11_8]).for_each(replay);
 }
 

@@ -39,7 +39,7 @@ const MAX_CONNECTIONS: usize = 10;
 const HANG: Duration = Duration::from_secs(1);
 
 #[test]
-fn abandoned_commits_fill_the_server_until_a_spare_dumps() {
+fn slow_abandoned_commits_fill_the_server_until_a_spare_dumps() {
     for version in installed(&VERSIONS) {
         let mut pair = Pair::start(version, "AFTER_SYNC");
         let mut spare = pair.open_spare();
@@ -69,7 +69,7 @@ fn abandoned_commits_fill_the_server_until_a_spare_dumps() {
 }
 
 #[test]
-fn waiting_grant_blocks_logins_from_mysql_8_until_a_spare_dumps() {
+fn slow_waiting_grant_blocks_logins_from_mysql_8_until_a_spare_dumps() {
     for version in installed(&VERSIONS) {
         for wait_point in ["AFTER_SYNC", "AFTER_COMMIT"] {
             let mut pair = Pair::start(version, wait_point);
@@ -89,7 +89,7 @@ fn waiting_grant_blocks_logins_from_mysql_8_until_a_spare_dumps() {
 
 /// The model always replaces the old dump. MariaDB does so only because the session kills that first.
 #[test]
-fn new_dump_replaces_that_of_a_frozen_leader() {
+fn slow_new_dump_replaces_that_of_a_frozen_leader() {
     for version in installed(&[Version::Maria10_11, Version::Maria11_8, Version::V8_4]) {
         let mut pair = Pair::start(version, "AFTER_SYNC");
         let mut spares = [pair.open_spare(), pair.open_spare()];

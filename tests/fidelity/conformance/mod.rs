@@ -67,7 +67,7 @@ fn model_matches_mysql_9_7() {
 }
 
 #[test]
-fn clean_shutdown_acknowledges_a_waiting_commit() {
+fn slow_clean_shutdown_acknowledges_a_waiting_commit() {
     let versions = [Version::V5_7, Version::V8_0, Version::V8_4, Version::V9_7];
     for version in versions
         .into_iter()

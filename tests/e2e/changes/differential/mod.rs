@@ -55,7 +55,7 @@ fn stream_reproduces_mariadb_11_8() {
 }
 
 #[test]
-fn stream_reproduces_mariadb_10_11() {
+fn slow_stream_reproduces_mariadb_10_11() {
     play(Versions::all(Version::Maria10_11), true, 16..62);
 }
 

@@ -28,7 +28,7 @@ const SEQUENCES: [&str; 4] = [
 type Character = (u32, Vec<u8>, u32);
 
 #[test]
-fn every_character_is_converted_as_by_the_server() {
+fn slow_every_character_is_converted_as_by_the_server() {
     let pipeline = Pipeline::start("characters", Versions::all(Version::LATEST), &[]);
     let (source, mut sql) = (&pipeline.source, pipeline.source.connect());
     let bytes: Vec<String> = (0..256).map(|byte| format!("({byte})")).collect();

@@ -51,7 +51,7 @@ fn hold_on_mariadb_11_8() {
 }
 
 #[test]
-fn older_servers_agree() {
+fn slow_older_servers_agree() {
     [Version::V5_7, Version::V8_0, Version::Maria10_11]
         .into_iter()
         .for_each(run_all);

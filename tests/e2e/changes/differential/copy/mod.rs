@@ -22,12 +22,12 @@ fn copy_is_right_or_stale() {
 }
 
 #[test]
-fn mariadb_10_11_copy_is_right_or_stale() {
+fn slow_mariadb_10_11_copy_is_right_or_stale() {
     play(Version::Maria10_11);
 }
 
 #[test]
-fn mariadb_11_8_copy_is_right_or_stale() {
+fn slow_mariadb_11_8_copy_is_right_or_stale() {
     play(Version::Maria11_8);
 }
 
