@@ -1,4 +1,4 @@
-//! Tests how the gate treats failures: `ci/sections`, `ci/nextest` and the harness's reports.
+//! Tests how the gate treats failures: `ci/lib/sections`, `ci/lib/nextest` and the harness's reports.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -32,7 +32,7 @@ cargo() {
 fn run(scratch: &Scratch, script: &str, variables: &[(&str, &str)]) -> (String, bool) {
     let logs = scratch.directory("logs");
     let script = format!(
-        "set -euo pipefail; . ci/sections; . ci/nextest; {NEXTEST}\n\
+        "set -euo pipefail; . ci/lib/sections; . ci/lib/nextest; {NEXTEST}\n\
          sections() {{ {script}; }}; run_logged \"$1\" 'All passed' sections"
     );
     let output = Command::new("bash")

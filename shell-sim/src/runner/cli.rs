@@ -292,7 +292,7 @@ fn play(which: &ScheduleArgs, how: Verbosity) -> Result<u8, String> {
     Ok(code)
 }
 
-/// Returns the version and, if known, the commit that the binary was built from. `ci/prepare`
+/// Returns the version and, if known, the commit that the binary was built from. `ci/lib/prepare`
 /// passes the commit to the build, with a plus sign if the working tree was modified.
 fn built_from() -> String {
     let commit = option_env!("KINGBUS_COMMIT").unwrap_or("unknown");

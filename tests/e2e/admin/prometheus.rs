@@ -25,7 +25,7 @@ impl Prometheus {
     /// Starts it with the configuration in the manual. Only paths, addresses and intervals differ.
     fn start(scratch: &Scratch, cluster: &Cluster) -> Prometheus {
         let binary = cache().join("prometheus/usr/bin/prometheus");
-        assert!(binary.exists(), "run `prometheus_tools` of ci/prepare");
+        assert!(binary.exists(), "run `prometheus_tools` of ci/lib/prepare");
         let directory = scratch.directory("prometheus");
         let manual =
             fs::read_to_string(root().join("docs/operations/monitoring.md")).expect("the manual");

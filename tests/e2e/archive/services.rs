@@ -33,7 +33,7 @@ fn installed(program: &str) -> Command {
     let path = cache().join(program);
     assert!(
         path.exists(),
-        "no {}: run `cloud_storage` from ci/prepare",
+        "no {}: run `cloud_storage` from ci/lib/prepare",
         path.display()
     );
     Command::new(path)

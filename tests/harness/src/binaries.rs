@@ -79,13 +79,13 @@ pub fn kingbus() -> PathBuf {
     env::var_os("KINGBUS_BIN").map_or_else(|| built("kingbus"), PathBuf::from)
 }
 
-/// Returns the `kingbus` binary of a released version, which `ci/released` installed in the cache.
+/// Returns the `kingbus` binary of a released version, which `ci/lib/released` installed in the cache.
 pub fn released(commit: &str) -> PathBuf {
     let directory = cache().join("released");
     let path = directory.join(format!("kingbus-{commit}"));
     assert!(
         path.exists(),
-        "no {}: run `ci/released {}`",
+        "no {}: run `ci/lib/released {}`",
         path.display(),
         directory.display()
     );

@@ -1,4 +1,4 @@
-//! Runs Debezium's MySQL connector in a standalone Kafka Connect worker. The `debezium` step of `ci/prepare`
+//! Runs Debezium's MySQL connector in a standalone Kafka Connect worker. The `debezium` step of `ci/lib/prepare`
 //! installs both.
 
 use std::fs;

@@ -1,4 +1,4 @@
-//! Runs Debezium's engine against a source, for comparison. The `debezium` step of `ci/prepare`
+//! Runs Debezium's engine against a source, for comparison. The `debezium` step of `ci/lib/prepare`
 //! installs it.
 
 use std::fs;

@@ -1,7 +1,7 @@
 //! Tells the scripts in `ci/` what a test's exit code cannot: whether it may be retried, whether it was
 //! skipped, and where its logs are.
 //!
-//! Each test appends lines to its own file in `$KINGBUS_REPORTS`, and `ci/nextest` reads them:
+//! Each test appends lines to its own file in `$KINGBUS_REPORTS`, and `ci/lib/nextest` reads them:
 //!
 //! | line | meaning |
 //! |---|---|

@@ -39,7 +39,7 @@ impl S3 {
         let packages = cache().join("s3-server");
         assert!(
             packages.exists(),
-            "no {}: ci/prepare makes it, in `object_storage`",
+            "no {}: ci/lib/prepare makes it, in `object_storage`",
             packages.display()
         );
         let port = ports::free();

@@ -70,7 +70,7 @@ impl FakeRegistry {
     }
 }
 
-/// The `schema_registry` step of `ci/prepare` installs it.
+/// The `schema_registry` step of `ci/lib/prepare` installs it.
 #[derive(Debug)]
 pub struct Apicurio {
     _process: Process,
