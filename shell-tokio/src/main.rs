@@ -9,14 +9,11 @@ use tikv_jemallocator::Jemalloc;
 #[global_allocator]
 static MEMORY: Jemalloc = Jemalloc;
 
+const _: () = assert!(
+    !kingbus_platform::os::IS_SIMULATED,
+    "kingbus cannot be built with the simulator's operating system. Leave out --all-features"
+);
+
 fn main() -> ExitCode {
-    match kingbus_cli::Cli::from_command_line().run() {
-        Ok(code) => ExitCode::from(code),
-        Err(error) => {
-            // The log may not be set up yet, and this message is for the user who ran the command.
-            use std::io::Write as _;
-            let _ = writeln!(std::io::stderr(), "kingbus: {error:#}");
-            ExitCode::FAILURE
-        }
-    }
+    kingbus_cli::main()
 }

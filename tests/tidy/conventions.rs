@@ -109,7 +109,9 @@ fn every_module_is_declared_by_its_parent() {
         let is_root = parents.is_empty()
             || ["lib", "main"].contains(&&*name)
             || path.ends_with("mutants/src/switch.rs");
-        if !is_root && !parents.concat().contains(&format!("mod {name};")) {
+        let declarations = [format!("mod {name};"), format!("path = \"{name}.rs\"")];
+        let parents = parents.concat();
+        if !is_root && !declarations.iter().any(|text| parents.contains(text)) {
             undeclared.push(path.display().to_string());
         }
     }

@@ -13,9 +13,11 @@ mod source;
 mod status;
 mod terminal;
 
+use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
+use std::process::ExitCode;
 
-use anyhow::{Result, anyhow, ensure};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use clap::{Args, FromArgMatches as _, Parser, Subcommand};
 use clap_complete::Shell;
 use kingbus_daemon::logging;
@@ -183,6 +185,12 @@ enum Command {
     RowIndex(Resource<RowIndexCommand>),
     #[command(hide = true)]
     HandOver(NodeArgs),
+    /// Write the man pages into a directory, for a package
+    #[command(hide = true)]
+    ManPages {
+        /// An existing directory
+        directory: PathBuf,
+    },
 }
 
 /// A noun with its verbs. Without a verb, it is listed or shown.
@@ -201,9 +209,21 @@ impl<Verb: Subcommand, Options: Args> Resource<Verb, Options> {
     }
 }
 
+/// Runs the command on this process's command line.
+pub fn main() -> ExitCode {
+    match Cli::from_command_line().run() {
+        Ok(code) => ExitCode::from(code),
+        Err(error) => {
+            // The log may not be set up yet, and this message is for the user who ran the command.
+            let _ = writeln!(io::stderr(), "kingbus: {error:#}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
 impl Cli {
     /// Parses the process's arguments. Exits after printing help or a usage error.
-    pub fn from_command_line() -> Cli {
+    fn from_command_line() -> Cli {
         let matches =
             booleans::parse(std::env::args_os().collect()).unwrap_or_else(|error| error.exit());
         let levels = std::iter::successors(Some(&matches), |outer| Some(outer.subcommand()?.1));
@@ -217,7 +237,7 @@ impl Cli {
     }
 
     /// Runs the command and returns the exit code. Print an error with `{:#}`, to include its causes.
-    pub fn run(self) -> Result<u8> {
+    fn run(self) -> Result<u8> {
         output::set_json(self.json);
         let done = match self.command {
             Command::Init(init) => init.run(),
@@ -247,6 +267,10 @@ impl Cli {
                 } else {
                     output::show(&script)
                 }
+            }
+            Command::ManPages { directory } => {
+                clap_mangen::generate_to(help::command(), &directory)
+                    .with_context(|| format!("cannot write to {}", directory.display()))
             }
             Command::Status(status) => return status.run(),
             Command::Doctor(node) => return doctor::run(&node),

@@ -24,6 +24,7 @@ pub mod eavesdrop;
 mod encrypted;
 pub mod failover;
 pub mod http;
+#[cfg(feature = "kafka")]
 pub mod kafka;
 pub mod kingbus;
 pub mod load;

@@ -2,7 +2,6 @@
 
 use kingbus_base::invalid::InvalidValue;
 use kingbus_platform::secret::WrongSecret;
-use rdkafka::error::KafkaError;
 
 /// Why a sink cannot be set up.
 #[derive(Debug, thiserror::Error)]
@@ -11,8 +10,9 @@ pub enum SinkError {
     Setting(#[from] InvalidValue),
     #[error("{0}")]
     Secret(WrongSecret),
+    #[cfg(feature = "kafka")]
     #[error("{}", .0.to_string().replace("ssl.ca.pem", "ssl_ca"))]
-    Client(KafkaError),
+    Client(rdkafka::error::KafkaError),
     #[error("its settings are from a newer version. Upgrade this node")]
     NewerVersion,
     #[error("the Kafka client refuses {key}: {reason}")]

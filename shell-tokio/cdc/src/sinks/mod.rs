@@ -3,6 +3,7 @@
 mod destination;
 pub mod error;
 mod headers;
+#[cfg_attr(not(feature = "kafka"), path = "no_kafka.rs")]
 mod kafka;
 mod redaction;
 mod registry;

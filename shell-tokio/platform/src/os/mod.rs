@@ -27,6 +27,9 @@ pub use self::shards::Shards;
 #[cfg(feature = "simulated")]
 pub use self::simulated::*;
 
+/// Whether this build has the models. The `kingbus` binary refuses to compile with them.
+pub const IS_SIMULATED: bool = cfg!(feature = "simulated");
+
 /// A handle to a thread started by [`spawn`], or to a task of an [`Executor`].
 #[derive(Debug)]
 pub struct Thread(oneshot::Receiver<()>);
