@@ -63,19 +63,12 @@ fn a_server_runs_its_assigned_version_and_keeps_persisted_variables() {
 #[test]
 fn a_replica_is_never_older_than_its_source_or_its_minimum() {
     let versions = Versions::new(V5_7, V8_4).replica_min(V8_0);
-    let all = |_| true;
-    assert_eq!(versions.resolve(None, all), [V5_7, V5_7, V8_4]);
-    assert_eq!(versions.resolve(Some(V5_7), all), [V5_7, V5_7, V8_0]);
-    assert_eq!(versions.resolve(Some(V9_7), all), [V9_7; 3]);
+    assert_eq!(versions.resolve(None), [V5_7, V5_7, V8_4]);
+    assert_eq!(versions.resolve(Some(V5_7)), [V5_7, V5_7, V8_0]);
+    assert_eq!(versions.resolve(Some(V9_7)), [V9_7; 3]);
+    assert_eq!(versions.source_min(V8_4).resolve(Some(V8_0)), [V8_4; 3]);
     assert_eq!(
-        versions.source_min(V8_4).resolve(Some(V8_0), all),
-        [V8_4; 3]
-    );
-    assert_eq!(
-        versions.with_candidate(V9_7).resolve(None, all),
+        versions.with_candidate(V9_7).resolve(None),
         [V5_7, V9_7, V9_7]
     );
-
-    assert_eq!(versions.resolve(None, |v| v != V5_7), [V9_7; 3]);
-    assert_eq!(versions.resolve(None, |v| v != V8_4), [V5_7, V5_7, V9_7]);
 }

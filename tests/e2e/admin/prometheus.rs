@@ -6,7 +6,8 @@ use std::process::Command;
 use kingbus_harness::kingbus::Cluster;
 use kingbus_harness::mysqld::Server;
 use kingbus_harness::process::Process;
-use kingbus_harness::scratch::{Scratch, cache};
+use kingbus_harness::scratch::Scratch;
+use kingbus_harness::tools::require;
 use kingbus_harness::topology::Topology;
 use kingbus_harness::tree::root;
 use kingbus_harness::wait::{self, seconds};
@@ -24,8 +25,7 @@ struct Prometheus {
 impl Prometheus {
     /// Starts it with the configuration in the manual. Only paths, addresses and intervals differ.
     fn start(scratch: &Scratch, cluster: &Cluster) -> Prometheus {
-        let binary = cache().join("prometheus/usr/bin/prometheus");
-        assert!(binary.exists(), "run `prometheus_tools` of ci/lib/prepare");
+        let binary = require("prometheus").join("prometheus/bin/prometheus");
         let directory = scratch.directory("prometheus");
         let manual =
             fs::read_to_string(root().join("docs/operations/monitoring.md")).expect("the manual");

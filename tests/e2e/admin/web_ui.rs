@@ -32,7 +32,7 @@ fn every_page_works_and_shows_hostile_names_as_text() {
         &format!("INSERT INTO d.`{HOSTILE}` VALUES (18446744073709551615, '{HOSTILE}\u{202e}')"),
     ];
     let flags = ["--binlog-row-metadata=FULL"];
-    let both = SideBySide::start("web-ui", Versions::LATEST, &flags, &statements);
+    let both = SideBySide::start("web-ui", Versions::DEFAULT, &flags, &statements);
     let node = &both.cluster.nodes[0];
     let user = json!({ "name": HOSTILE, "password": PASSWORD, "rights": ["replicate", "admin"] })
         .to_string();

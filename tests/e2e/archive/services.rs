@@ -7,7 +7,8 @@ use std::process::Command;
 use kingbus_harness::kingbus::{Cluster, Node};
 use kingbus_harness::mysqld::Server;
 use kingbus_harness::process::Process;
-use kingbus_harness::scratch::{Scratch, cache};
+use kingbus_harness::scratch::Scratch;
+use kingbus_harness::tools::require;
 use kingbus_harness::{ports, wait};
 
 use super::{archive, assert_archived, done, fill, stage, text, wait_recoverable};
@@ -30,13 +31,7 @@ fetch(`${endpoint}/binlog?restype=container`, { method: 'PUT', headers })
 ";
 
 fn installed(program: &str) -> Command {
-    let path = cache().join(program);
-    assert!(
-        path.exists(),
-        "no {}: run `cloud_storage` from ci/lib/prepare",
-        path.display()
-    );
-    Command::new(path)
+    Command::new(require("cloud-storage").join(program))
 }
 
 fn succeeds(command: &mut Command) -> Option<()> {

@@ -6,7 +6,7 @@ use kingbus_harness::check::wait_same_executed;
 use kingbus_harness::http;
 use kingbus_harness::kingbus::Node;
 use kingbus_harness::matrix::Versions;
-use kingbus_harness::mysqld::Version::{V5_7, V9_7};
+use kingbus_harness::mysqld::Version::{V5_7, V9_6};
 use kingbus_harness::proxy::Proxy;
 use kingbus_harness::topology::Topology;
 use kingbus_harness::wait::{self, seconds};
@@ -61,7 +61,7 @@ fn open_stream_gets_names_after_a_grant_unlogged_ddl_and_a_new_source() {
     );
     assert!(earlier.contains(r#"{"id":1,"old":1}"#), "{earlier}");
 
-    let is_unlogged = stage.source.version() < V9_7;
+    let is_unlogged = stage.source.version() < V9_6;
     assert_eq!(
         run(node, &["status"]).contains("misses them in shop.items"),
         is_unlogged

@@ -197,7 +197,7 @@ const FRAGILE: &[(&str, &[&str])] = &[
 pub fn all_types(version: Version) -> Vec<(&'static str, &'static [&'static str])> {
     let others = OTHERS.iter().map(|(kind, _, values)| (*kind, *values));
     let exists = |(kind, _): &(&str, _)| match *kind {
-        "VECTOR(2)" => version == Version::V9_7,
+        "VECTOR(2)" => version >= Version::V9_6,
         // Its values need ST_SRID with two arguments.
         "POINT" => version != Version::V5_7,
         _ => true,

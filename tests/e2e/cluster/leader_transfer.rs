@@ -7,7 +7,7 @@ use kingbus_harness::check::{assert_same_data, wait_same_executed};
 use kingbus_harness::kingbus::Cluster;
 use kingbus_harness::load::{self, Load};
 use kingbus_harness::matrix::Versions;
-use kingbus_harness::mysqld::Version::{V5_7, V8_0, V8_4, V9_7};
+use kingbus_harness::mysqld::Version::{V5_7, V8_0, V8_4, V9_6};
 use kingbus_harness::proxy::{Mode, Proxy};
 use kingbus_harness::scratch::Scratch;
 use kingbus_harness::topology::Topology;
@@ -80,7 +80,7 @@ fn single_node_cannot_transfer_leadership() {
 
 #[test]
 fn slow_leader_with_a_poor_source_connection_transfers_leadership() {
-    let versions = Versions::new(V8_4, V9_7);
+    let versions = Versions::new(V8_4, V9_6);
     let scratch = Scratch::new("way");
     let cluster = Cluster::start(&scratch, 3);
     let source = versions.start_source(&scratch, &[]);

@@ -4,7 +4,7 @@ use std::fs;
 
 use kingbus_harness::check::{follow, wait_same_executed};
 use kingbus_harness::matrix::Versions;
-use kingbus_harness::mysqld::Version::{V5_7, V8_0, V8_4, V9_7};
+use kingbus_harness::mysqld::Version::{V5_7, V8_0, V8_4, V9_6};
 use kingbus_harness::replica_set::{Layout, ReplicaSet};
 use serde_json::Value;
 
@@ -17,7 +17,7 @@ fn candidate_on_5_7_is_checked_and_can_be_forced() {
 
 #[test]
 fn candidate_on_9_7_is_checked_and_can_be_forced() {
-    check_and_force(Versions::all(V8_4).with_candidate(V9_7));
+    check_and_force(Versions::all(V8_4).with_candidate(V9_6));
 }
 
 #[test]

@@ -20,7 +20,7 @@ use super::{INSERT, assert_contains, wait_writable, wait_writer};
 
 #[test]
 fn switchovers_move_the_writers_and_lose_nothing() {
-    let versions = Versions::all(Version::V9_7).source_min(Version::V8_0);
+    let versions = Versions::all(Version::V9_6).source_min(Version::V8_0);
     let layout = Layout {
         nodes: 3,
         versions,

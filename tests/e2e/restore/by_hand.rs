@@ -24,7 +24,7 @@ pub fn execute(server: &Server, script: &str) -> Result<String, String> {
 
 #[test]
 fn printed_steps_check_the_server_and_the_result() {
-    let stage = Stage::start("restore-by-hand", Versions::all(Version::V9_7));
+    let stage = Stage::start("restore-by-hand", Versions::all(Version::V9_6));
     let (source, node, server) = (&stage.source, stage.node(), stage.restored());
     source.run(&["CREATE TABLE shop.t0 (a INT)", "DROP TABLE shop.t0"]);
     insert(source, 25);

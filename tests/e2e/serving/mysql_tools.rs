@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Stdio;
 
 use kingbus_harness::matrix::Versions;
-use kingbus_harness::mysqld::Version::{V5_7, V8_0, V8_4, V9_7};
+use kingbus_harness::mysqld::Version::{V5_7, V8_0, V8_4, V9_6};
 use kingbus_harness::side_by_side::{SideBySide, command_of, output_of};
 use kingbus_harness::{binlog, wait};
 
@@ -204,7 +204,7 @@ fn mysql_shows_what_the_source_shows() {
 
 #[test]
 fn mysql_shows_the_same_character_sets_and_collations() {
-    assert_same_character_sets(&start("collations", Versions::all(V9_7)));
+    assert_same_character_sets(&start("collations", Versions::all(V9_6)));
 }
 
 fn assert_same_character_sets(both: &SideBySide) {
@@ -222,7 +222,7 @@ fn assert_same_character_sets(both: &SideBySide) {
 fn an_operator_sees_how_a_node_is() {
     let both = start("operator", Versions::all(V5_7));
     // The latest client disables its own commands by default.
-    let status: &[&str] = if both.client >= V9_7 {
+    let status: &[&str] = if both.client >= V9_6 {
         &["--commands", "--execute=status"]
     } else {
         &["--execute=status"]

@@ -184,7 +184,12 @@ fn assert_wrong_settings_are_explained(stage: &Stage, options: &str) {
 #[test]
 fn slow_confluents_deserializer_reads_every_type_through_apicurio() {
     let broker = Broker::shared();
-    let stage = Stage::start("apicurio", 1, Versions::LATEST, FLAGS);
+    let stage = Stage::start(
+        "apicurio",
+        1,
+        Versions::all(Version::V9_6).source_min(Version::V9_6),
+        FLAGS,
+    );
     let registry = Apicurio::start(&stage.scratch);
     let run = |line: String| stage.node().succeeds(&words(&line));
     let sink = unique("avro");
@@ -255,7 +260,7 @@ fn slow_confluents_deserializer_reads_every_type_through_apicurio() {
 
 /// Creates `d.t` with three rows of values, and one of nulls.
 fn create_table_of_all_types(stage: &Stage) {
-    let types = all_types(Version::V9_7);
+    let types = all_types(Version::V9_6);
     let columns = (0..)
         .zip(&types)
         .map(|(number, (kind, _))| format!(", c{number} {kind}"));

@@ -8,7 +8,7 @@ use kingbus_harness::check::{follow, wait_same_executed};
 use kingbus_harness::matrix::Versions;
 use kingbus_harness::mysqld::Version;
 use kingbus_harness::process::Process;
-use kingbus_harness::scratch::cache;
+use kingbus_harness::tools::require;
 use kingbus_harness::{debezium, tree, wait};
 
 #[test]
@@ -35,7 +35,7 @@ fn slow_debezium_and_zongji_end_with_the_rows_of_the_source() {
     zongji
         .arg(tree::root().join("tests/web/zongji.cjs"))
         .arg(&port)
-        .env("NODE_PATH", cache().join("web/node_modules"));
+        .env("NODE_PATH", require("node").join("web/node_modules"));
     let debezium = debezium::command(
         "Debezium.java",
         &[

@@ -7,7 +7,7 @@ use kingbus_harness::check::{assert_same_data, follow, replica_status, wait_same
 use kingbus_harness::kingbus::{Cluster, Node};
 use kingbus_harness::matrix::Versions;
 use kingbus_harness::mysqld::Server;
-use kingbus_harness::mysqld::Version::{V5_7, V8_0, V8_4, V9_7};
+use kingbus_harness::mysqld::Version::{V5_7, V8_0, V8_4, V9_6};
 use kingbus_harness::scratch::{Scratch, copy_directory};
 use kingbus_harness::topology::Topology;
 use kingbus_harness::wait::{self, seconds};
@@ -102,7 +102,7 @@ fn replication_continues_after_a_reset_before_the_first_transaction() {
 #[test]
 fn slow_replica_gets_an_error_for_gtids_that_were_never_in_the_sources_binlog() {
     // 5.7 cannot add to `gtid_purged`.
-    let versions = Versions::new(V8_0, V9_7).source_min(V8_0);
+    let versions = Versions::new(V8_0, V9_6).source_min(V8_0);
     let stage = Topology::start("loaded", 1, versions, &[]);
     prepare(&stage.source);
     wait_same_executed(&stage.source, &stage.replica);

@@ -200,7 +200,7 @@ fn later_changes_survive_and_obstacles_are_named() {
     ]);
     let (before, delete) = (checksums(&stage.source), stage.run(&["DELETE FROM d.t"]));
     match stage.source.version() {
-        Version::V9_7 => assert_eq!(
+        Version::V9_6 | Version::V9_7 => assert_eq!(
             (undo(&stage, &[&delete]), checksums(&stage.source)),
             (String::new(), before)
         ),
@@ -226,7 +226,7 @@ fn newer_child_row_is_a_conflict(stage: &Stage) {
     };
     assert_eq!(
         child().contains("unlogged cascade"),
-        stage.source.version() != Version::V9_7
+        stage.source.version() < Version::V9_6
     );
     assert_eq!(undo(stage, &["--since", &parent]), "");
     stage.run(&["INSERT INTO d.tree VALUES (0.5, NULL)", "DROP TABLE d.tree"]);

@@ -36,7 +36,12 @@ fn checksums_are_restored_on_8_4() {
 }
 
 #[test]
-fn checksums_are_restored_on_9_7() {
+fn checksums_are_restored_on_9_6() {
+    checksums_are_restored(Version::V9_6);
+}
+
+#[test]
+fn slow_checksums_are_restored_on_9_7() {
     checksums_are_restored(Version::V9_7);
 }
 

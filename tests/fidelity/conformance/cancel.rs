@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use kingbus_harness::mysqld::{SEMI_SYNC, Server, Version};
 use kingbus_harness::scratch::Scratch;
-use kingbus_harness::{binaries, report, wait};
+use kingbus_harness::wait;
 use kingbus_sim::models::server as model;
 use kingbus_source::Reply;
 use mysql::prelude::Queryable;
@@ -21,10 +21,6 @@ fn slow_only_mariadb_acknowledges_a_canceled_commit() {
             real.is_mariadb(),
             "the model of {real}"
         );
-        if !binaries::is_installed(real) {
-            report::skipped(&format!("{real} is not installed"));
-            continue;
-        }
         assert_eq!(server_acknowledges(real), real.is_mariadb(), "{real}");
     }
 }

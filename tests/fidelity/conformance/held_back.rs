@@ -11,13 +11,11 @@ use kingbus_harness::replica_set::{Layout, ReplicaSet, connect_as_app, failover_
 use kingbus_harness::wait::{self, seconds};
 use mysql::prelude::Queryable;
 
-use super::installed;
-
 const WRITE: &str = "INSERT INTO shop.writes (client, attempt) VALUES (1, 1)";
 
 #[test]
 fn slow_mariadb_restarts_writable_while_its_promotion_is_held_back() {
-    installed(&[Version::Maria11_8]).for_each(replay);
+    replay(Version::Maria11_8);
 }
 
 fn replay(version: Version) {

@@ -15,7 +15,6 @@ use kingbus_sim::models::server::{GRANT, SessionId};
 use kingbus_source::spare::Gtids;
 use kingbus_source::{Input, Output, Reply, Session, Settings};
 
-use super::installed;
 use super::model::Model;
 use super::player::{Response, Subject};
 use super::real::{Real, settings};
@@ -40,7 +39,7 @@ const HANG: Duration = Duration::from_secs(1);
 
 #[test]
 fn slow_abandoned_commits_fill_the_server_until_a_spare_dumps() {
-    for version in installed(&VERSIONS) {
+    for version in VERSIONS {
         let mut pair = Pair::start(version, "AFTER_SYNC");
         let mut spare = pair.open_spare();
         let first = pair.start_commit("app", WRITE);
@@ -70,7 +69,7 @@ fn slow_abandoned_commits_fill_the_server_until_a_spare_dumps() {
 
 #[test]
 fn slow_waiting_grant_blocks_logins_from_mysql_8_until_a_spare_dumps() {
-    for version in installed(&VERSIONS) {
+    for version in VERSIONS {
         for wait_point in ["AFTER_SYNC", "AFTER_COMMIT"] {
             let mut pair = Pair::start(version, wait_point);
             let mut spare = pair.open_spare();
@@ -90,7 +89,7 @@ fn slow_waiting_grant_blocks_logins_from_mysql_8_until_a_spare_dumps() {
 /// The model always replaces the old dump. MariaDB does so only because the session kills that first.
 #[test]
 fn slow_new_dump_replaces_that_of_a_frozen_leader() {
-    for version in installed(&[Version::Maria10_11, Version::Maria11_8, Version::V8_4]) {
+    for version in [Version::Maria10_11, Version::Maria11_8, Version::V8_4] {
         let mut pair = Pair::start(version, "AFTER_SYNC");
         let mut spares = [pair.open_spare(), pair.open_spare()];
         for spare in &mut spares {

@@ -19,7 +19,6 @@ use std::time::{Duration, Instant};
 
 use kingbus_harness::mysqld::Version;
 use kingbus_harness::wait::{self, seconds};
-use kingbus_harness::{binaries, report};
 
 use self::model::Model;
 use self::player::Player;
@@ -62,17 +61,19 @@ fn model_matches_mysql_8_4() {
 }
 
 #[test]
-fn model_matches_mysql_9_7() {
+fn model_matches_mysql_9_6() {
+    conforms(Version::V9_6);
+}
+
+#[test]
+fn slow_model_matches_mysql_9_7() {
     conforms(Version::V9_7);
 }
 
 #[test]
 fn slow_clean_shutdown_acknowledges_a_waiting_commit() {
     let versions = [Version::V5_7, Version::V8_0, Version::V8_4, Version::V9_7];
-    for version in versions
-        .into_iter()
-        .filter(|version| binaries::is_installed(*version))
-    {
+    for version in versions {
         let (model, real) = players(version);
         assert!(real.shutdown_acknowledges(), "MySQL {version}");
         assert!(model.shutdown_acknowledges(), "the model of {version}");
@@ -80,9 +81,6 @@ fn slow_clean_shutdown_acknowledges_a_waiting_commit() {
 }
 
 fn conforms(version: Version) {
-    if !binaries::is_installed(version) {
-        return report::skipped(&format!("MySQL {version} is not installed"));
-    }
     for seed in seeds() {
         let views = play(version, seed);
         for (name, value) in COVERED.into_iter().filter(|_| seed == GATE_SEED) {
@@ -90,17 +88,6 @@ fn conforms(version: Version) {
             assert!(views.iter().any(has), "no step led to {name} = {value}");
         }
     }
-}
-
-/// Returns the versions that are installed, and reports the others.
-fn installed(versions: &[Version]) -> impl Iterator<Item = Version> {
-    versions.iter().copied().filter(|version| {
-        let is_installed = binaries::is_installed(*version);
-        if !is_installed {
-            report::skipped(&format!("{version} is not installed"));
-        }
-        is_installed
-    })
 }
 
 fn seeds() -> Range<u64> {

@@ -33,7 +33,7 @@ impl Model {
             Version::V5_7 => server::Version::V5_7,
             Version::V8_0 => server::Version::V8_0,
             Version::V8_4 => server::Version::V8_4,
-            Version::V9_7 => server::Version::V9_7,
+            Version::V9_6 | Version::V9_7 => server::Version::V9_7,
         };
         let mut options = Options::new(series, 1);
         options

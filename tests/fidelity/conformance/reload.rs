@@ -5,13 +5,13 @@ use kingbus_harness::mysqld::Version;
 use kingbus_harness::wait;
 
 use super::player::{Player, Subject};
+use super::players;
 use super::sequence::{Role, Step, WRITE};
 use super::view::{self, View, differences};
-use super::{installed, players};
 
 #[test]
 fn reloaded_server_has_gtids_before_it_has_rows() {
-    for version in installed(&[Version::V5_7, Version::V8_4, Version::Maria11_8]) {
+    for version in [Version::V5_7, Version::V8_4, Version::Maria11_8] {
         let (mut model, mut real) = players(version);
         let before = [prepare(&mut model), prepare(&mut real)];
         assert_eq!(differences(&before[0], &before[1]), "", "{version}");

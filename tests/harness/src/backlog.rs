@@ -72,7 +72,7 @@ impl Backlog {
 pub fn source(size: Size, bytes: u64) -> Backlog {
     let name = format!(
         "{}-{}-{}mib",
-        mysqld::exact_version(mysqld::Version::LATEST),
+        mysqld::exact_version(mysqld::Version::DEFAULT),
         size.name(),
         bytes >> 20
     );

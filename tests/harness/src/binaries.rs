@@ -3,45 +3,25 @@
 use std::env;
 use std::path::{Path, PathBuf};
 
+use crate::matrix::Versions;
 use crate::mysqld::Version;
 use crate::scratch::cache;
+use crate::tools;
 
-/// Returns the `mysqld` of a version, which `ci/servers` installed in the cache. `$KINGBUS_MYSQLD`
-/// replaces that of the latest version.
+/// Returns the `mysqld` of a version. `$KINGBUS_MYSQLD` replaces that of [`Version::DEFAULT`].
 pub fn mysqld(version: Version) -> PathBuf {
-    assert!(is_installed(version), "{}", not_installed(version));
-    mysqld_path(version)
-}
-
-/// Whether this version of MySQL is available.
-pub fn is_installed(version: Version) -> bool {
-    mysqld_path(version).exists()
-}
-
-/// Returns the error message for a missing version.
-pub(crate) fn not_installed(version: Version) -> String {
-    let alternative = match version {
-        Version::LATEST => ", or set KINGBUS_MYSQLD to a mysqld of that version",
-        _ => "",
-    };
-    format!(
-        "no {}: run `ci/servers {} {}`{alternative}",
-        mysqld_path(version).display(),
-        version.package(),
-        cache().join("servers").display(),
-    )
-}
-
-fn mysqld_path(version: Version) -> PathBuf {
     match env::var_os("KINGBUS_MYSQLD") {
-        Some(path) if version == Version::LATEST => PathBuf::from(path),
-        _ => cache().join(format!("servers/{}/bin/mysqld", version.package())),
+        Some(path) if version == Version::DEFAULT => PathBuf::from(path),
+        _ => {
+            let package = version.package();
+            tools::require(&package).join(format!("servers/{package}/bin/mysqld"))
+        }
     }
 }
 
-/// Returns a client tool of the latest version.
+/// Returns a client tool of the default version.
 pub fn mysql_tool(name: &str) -> PathBuf {
-    mysql_tool_of(Version::LATEST, name)
+    mysql_tool_of(Versions::DEFAULT.source(), name)
 }
 
 /// Returns a tool that belongs to a version's [`mysqld`]. It is searched for next to it, in the
@@ -63,14 +43,18 @@ pub fn mysql_tool_of(version: Version, name: &str) -> PathBuf {
 
 /// Returns the browser: `$KINGBUS_BROWSER`, or the `chromium` on `PATH`.
 pub fn browser() -> PathBuf {
-    if let Some(path) = env::var_os("KINGBUS_BROWSER") {
-        return PathBuf::from(path);
-    }
+    tools::require("browser");
+    env::var_os("KINGBUS_BROWSER").map_or_else(|| system("chromium"), PathBuf::from)
+}
+
+/// Returns a program of the system, which may be in a directory that only root has on `PATH`.
+pub(crate) fn system(name: &str) -> PathBuf {
     let path = env::var_os("PATH").unwrap_or_default();
     env::split_paths(&path)
-        .map(|directory| directory.join("chromium"))
+        .chain([PathBuf::from("/usr/sbin")])
+        .map(|directory| directory.join(name))
         .find(|program| program.exists())
-        .expect("no chromium on PATH: install it, or name another one in KINGBUS_BROWSER")
+        .unwrap_or_else(|| panic!("no {name} on PATH"))
 }
 
 /// Returns the `kingbus` binary: `$KINGBUS_BIN`, or the one that cargo built next to this

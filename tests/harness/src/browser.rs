@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
 
-use crate::{binaries, scratch, tree, wait};
+use crate::{binaries, tools, tree, wait};
 
 /// The exit code of `tests/web/browser.cjs` after a timeout.
 const TIMED_OUT: i32 = 75;
@@ -18,9 +18,9 @@ pub fn play(scenario: &str, port: u16, facts: &Value) {
     let status = Command::new("node")
         .arg(tree::root().join("tests/web/browser.cjs"))
         .args([scenario, &facts.to_string()])
-        .env("NODE_PATH", scratch::cache().join("web/node_modules"))
+        .env("NODE_PATH", tools::require("node").join("web/node_modules"))
         .status()
-        .expect("no Node.js: run ci/web, which installs it");
+        .expect("Node.js runs");
     if status.code() == Some(TIMED_OUT) {
         wait::timed_out(&format!("a step of the scenario {scenario}"));
     }

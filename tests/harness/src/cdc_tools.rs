@@ -10,7 +10,8 @@ use serde_json::Value;
 use crate::kingbus::Node;
 use crate::mysqld::{Server, Version};
 use crate::process::Process;
-use crate::scratch::{Scratch, cache};
+use crate::scratch::Scratch;
+use crate::tools::require;
 use crate::{binaries, cdc, wait};
 
 /// Above the server IDs of the servers, which are their ports.
@@ -58,12 +59,13 @@ impl Tool {
     }
 
     fn home(self) -> PathBuf {
-        cache().join(match self {
+        let name = match self {
             Tool::Canal => "canal",
             Tool::Maxwell => "maxwell",
             Tool::Flink => "flink",
             Tool::GoMysql => "go-mysql",
-        })
+        };
+        require(name).join(name)
     }
 
     /// Returns what it logs once it has chosen its position in the binlog.
@@ -219,7 +221,7 @@ impl Job {
 
     fn maxwell(&self) -> Command {
         let mut command = self.java(
-            cache().join("java-11/bin/java"),
+            require("maxwell").join("java-11/bin/java"),
             "com.zendesk.maxwell.Maxwell",
         );
         let mut servers = vec![("", self.store_port)];

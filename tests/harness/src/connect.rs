@@ -1,5 +1,4 @@
-//! Runs Debezium's MySQL connector in a standalone Kafka Connect worker. The `debezium` step of `ci/lib/prepare`
-//! installs both.
+//! Runs Debezium's MySQL connector in a standalone Kafka Connect worker.
 
 use std::fs;
 use std::process::Command;
@@ -8,7 +7,8 @@ use serde_json::Value;
 
 use crate::mysqld::Server;
 use crate::process::Process;
-use crate::scratch::{Scratch, cache};
+use crate::scratch::Scratch;
+use crate::tools::require;
 use crate::{http, ports, wait};
 
 /// A worker with one connector. Dropping it kills the worker.
@@ -28,8 +28,7 @@ impl Connect {
         prefix: &str,
         properties: &[&str],
     ) -> Connect {
-        let jars = cache().join("debezium/libs");
-        assert!(jars.exists(), "Debezium is missing: run ci/debezium");
+        let jars = require("debezium").join("debezium/libs");
         let directory = scratch.path().join(format!("connect-{prefix}"));
         fs::create_dir_all(&directory).expect("the worker's directory");
         let state = directory.display();

@@ -8,7 +8,8 @@ use std::process::Command;
 use serde_json::Value;
 
 use crate::mysqld::Server;
-use crate::scratch::{Scratch, cache, copy_directory};
+use crate::scratch::{Scratch, copy_directory};
+use crate::tools::require;
 
 /// An engine that has taken its snapshot. Each run starts after that snapshot.
 #[derive(Debug)]
@@ -79,7 +80,7 @@ pub fn convert_with_kafka_connect(scratch: &Scratch, lines: &str) -> Vec<Value> 
 pub fn command(program: &str, arguments: &[&str]) -> Command {
     let mut java = Command::new("java");
     java.args(["-Dfile.encoding=UTF-8", "--class-path"])
-        .arg(cache().join("debezium/libs/*"));
+        .arg(require("debezium").join("debezium/libs/*"));
     java.arg(
         Path::new(env!("CARGO_MANIFEST_DIR"))
             .join("../clients")

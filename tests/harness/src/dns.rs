@@ -4,11 +4,13 @@ use std::process::Command;
 
 use crate::process::Process;
 use crate::scratch::Scratch;
+use crate::{binaries, tools};
 
 /// Starts dnsmasq on a port, with SRV records for one name. Each record is a port on `localhost`
 /// and its priority.
 pub fn serve(scratch: &Scratch, port: u16, name: &str, records: &[(u16, u16)]) -> Process {
-    let mut command = Command::new("/usr/sbin/dnsmasq");
+    tools::require("dnsmasq");
+    let mut command = Command::new(binaries::system("dnsmasq"));
     command.args([
         "--no-daemon",
         "--conf-file=/dev/null",

@@ -3,8 +3,8 @@
 //!
 //! A failure is a panic whose message says what was being waited for. Every process is killed and
 //! every directory removed when its value is dropped (`KEEP=1` keeps the directories). Binaries are
-//! located by [`binaries`], [`matrix`] decides which MySQL versions a test uses, and [`report`] tells
-//! the gate how a test ended.
+//! installed by [`tools`] and located by [`binaries`], [`matrix`] decides which MySQL versions a test
+//! uses, and [`report`] tells the gate how a test ended.
 
 pub mod alerts;
 pub mod backlog;
@@ -42,6 +42,7 @@ pub mod side_by_side;
 mod streams;
 pub mod synthetic;
 pub mod terminal;
+pub mod tools;
 pub mod topology;
 pub mod tree;
 pub mod wait;

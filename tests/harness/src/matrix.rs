@@ -6,7 +6,6 @@
 
 use std::env;
 
-use crate::binaries;
 use crate::mysqld::{Server, Version};
 use crate::scratch::Scratch;
 
@@ -15,8 +14,7 @@ const OVERRIDE: &str = "KINGBUS_MYSQL_VERSION";
 
 /// The versions of a test's source, failover candidates and replicas.
 ///
-/// A server is never older than one that it may replicate from: source ≤ candidate ≤ replica. This
-/// also holds after a missing version has been replaced with [`Version::LATEST`].
+/// A server is never older than one that it may replicate from: source ≤ candidate ≤ replica.
 #[derive(Clone, Copy, Debug)]
 pub struct Versions {
     /// Source, candidate and replica, in that order.
@@ -29,8 +27,8 @@ const CANDIDATE: usize = 1;
 const REPLICA: usize = 2;
 
 impl Versions {
-    /// The latest version for all servers, whatever the environment asks for.
-    pub const LATEST: Versions = Versions::all(Version::LATEST).source_min(Version::LATEST);
+    /// The default version for all servers, unless the environment asks for a later one.
+    pub const DEFAULT: Versions = Versions::all(Version::DEFAULT).source_min(Version::DEFAULT);
 
     /// Uses one version for all servers. The environment does not override a version of MariaDB.
     pub const fn all(version: Version) -> Versions {
@@ -93,45 +91,29 @@ impl Versions {
         Server::start_version(scratch, name, self.replica(), flags)
     }
 
-    /// Returns the versions of source, candidate and replica, given an override and the installed
-    /// versions.
-    pub fn resolve(
-        self,
-        forced: Option<Version>,
-        is_installed: impl Fn(Version) -> bool,
-    ) -> [Version; 3] {
+    /// Returns the versions of source, candidate and replica, given an override.
+    pub fn resolve(self, forced: Option<Version>) -> [Version; 3] {
         if self.defaults[SOURCE].is_mariadb() {
             return self.defaults;
         }
         let mut upstream = Version::V5_7;
         [SOURCE, CANDIDATE, REPLICA].map(|role| {
             let wanted = forced.unwrap_or(self.defaults[role]);
-            let wanted = wanted.max(self.minimums[role]).max(upstream);
-            upstream = if is_installed(wanted) {
-                wanted
-            } else {
-                Version::LATEST
-            };
+            upstream = wanted.max(self.minimums[role]).max(upstream);
             upstream
         })
     }
 
     fn current(self) -> [Version; 3] {
-        self.resolve(forced(), binaries::is_installed)
+        self.resolve(forced())
     }
 }
 
 /// Returns the version that the environment asks for.
 ///
 /// # Panics
-/// If it is unknown or not installed, so that a run never passes on another version unnoticed.
+/// If it is unknown, so that a run never passes on another version unnoticed.
 fn forced() -> Option<Version> {
     let text = env::var(OVERRIDE).ok().filter(|text| !text.is_empty())?;
-    let version: Version = text.parse().unwrap_or_else(|e| panic!("{OVERRIDE}: {e}"));
-    assert!(
-        binaries::is_installed(version),
-        "{OVERRIDE}: {}",
-        binaries::not_installed(version)
-    );
-    Some(version)
+    Some(text.parse().unwrap_or_else(|e| panic!("{OVERRIDE}: {e}")))
 }

@@ -15,7 +15,7 @@ use std::fs::OpenOptions;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::Once;
-use std::{env, panic};
+use std::{env, panic, process};
 
 thread_local! {
     /// Whether this thread's next panic comes from [`transient`].
@@ -40,6 +40,14 @@ pub fn failure(reason: &str) {
 pub fn skipped(reason: &str) {
     eprintln!("skipped: {reason}");
     append(&format!("skipped {reason}"));
+}
+
+/// Ends the test as skipped. The test fails instead if no script would list it.
+pub(crate) fn skip_rest(reason: &str) -> ! {
+    assert!(is_collected(), "{reason}");
+    skipped(reason);
+    // Its servers die with it, and the script removes its directories.
+    process::exit(0);
 }
 
 /// Records a temporary directory, and from then on every panic of any thread.

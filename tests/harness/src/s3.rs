@@ -8,7 +8,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 use crate::process::Process;
-use crate::scratch::{Scratch, cache};
+use crate::scratch::Scratch;
+use crate::tools::require;
 use crate::wait::{self, seconds};
 use crate::{http, ports};
 
@@ -36,12 +37,7 @@ pub struct S3 {
 impl S3 {
     /// Starts the server with one empty bucket.
     pub fn start(scratch: &Scratch, bucket: &str) -> S3 {
-        let packages = cache().join("s3-server");
-        assert!(
-            packages.exists(),
-            "no {}: ci/lib/prepare makes it, in `object_storage`",
-            packages.display()
-        );
+        let packages = require("s3").join("s3-server");
         let port = ports::free();
         let mut command = Command::new("python3");
         command

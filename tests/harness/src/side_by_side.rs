@@ -86,9 +86,9 @@ impl SideBySide {
     }
 }
 
-/// Like [`command_of`], with the latest version.
+/// Like [`command_of`], with the default version.
 pub fn command(port: u16, program: &str, arguments: &[&str]) -> Command {
-    command_of(Version::LATEST, port, program, arguments)
+    command_of(Versions::DEFAULT.source(), port, program, arguments)
 }
 
 /// Builds a command that runs a MySQL client tool against `port` as [`REPL`]. Its flags are
@@ -96,7 +96,7 @@ pub fn command(port: u16, program: &str, arguments: &[&str]) -> Command {
 pub fn command_of(version: Version, port: u16, program: &str, arguments: &[&str]) -> Command {
     let login = match version {
         Version::Maria10_11 | Version::Maria11_8 | Version::V5_7 => "--ssl-mode=DISABLED",
-        Version::V8_0 | Version::V8_4 | Version::V9_7 => "--get-server-public-key",
+        Version::V8_0 | Version::V8_4 | Version::V9_6 | Version::V9_7 => "--get-server-public-key",
     };
     let mut command = Command::new(binaries::mysql_tool_of(version, program));
     command
@@ -113,9 +113,9 @@ pub fn command_of(version: Version, port: u16, program: &str, arguments: &[&str]
     command
 }
 
-/// Like [`output_of`], with the latest version.
+/// Like [`output_of`], with the default version.
 pub fn output(port: u16, program: &str, arguments: &[&str]) -> String {
-    output_of(Version::LATEST, port, program, arguments)
+    output_of(Versions::DEFAULT.source(), port, program, arguments)
 }
 
 /// Runs a MySQL client tool and returns its stderr, stdout and exit status, in that order.

@@ -23,7 +23,7 @@ pub struct Topology {
 impl Topology {
     /// Like [`start`](Self::start), always with the latest MySQL version.
     pub fn new(name: &str, nodes: usize, source_flags: &[&str]) -> Topology {
-        Topology::start(name, nodes, Versions::LATEST, source_flags)
+        Topology::start(name, nodes, Versions::DEFAULT, source_flags)
     }
 
     /// Starts all servers empty. The cluster replicates from the source's first transaction.

@@ -46,7 +46,7 @@ impl Generator {
         let foreign: &[&str] = match version {
             Version::Maria10_11 | Version::Maria11_8 => &[],
             Version::V5_7 => &["@8", "@M"],
-            Version::V8_0 | Version::V8_4 | Version::V9_7 => &["@5", "@M"],
+            Version::V8_0 | Version::V8_4 | Version::V9_6 | Version::V9_7 => &["@5", "@M"],
         };
         let mut rules = BTreeMap::<_, Vec<_>>::new();
         let lines = include_str!("grammar.txt")

@@ -29,7 +29,7 @@ type Character = (u32, Vec<u8>, u32);
 
 #[test]
 fn slow_every_character_is_converted_as_by_the_server() {
-    let pipeline = Pipeline::start("characters", Versions::all(Version::LATEST), &[]);
+    let pipeline = Pipeline::start("characters", Versions::all(Version::DEFAULT), &[]);
     let (source, mut sql) = (&pipeline.source, pipeline.source.connect());
     let bytes: Vec<String> = (0..256).map(|byte| format!("({byte})")).collect();
     source.run(&[

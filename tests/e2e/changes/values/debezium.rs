@@ -5,6 +5,7 @@ use std::{env, fs};
 
 use kingbus_harness::debezium::{Debezium, convert_with_kafka_connect};
 use kingbus_harness::matrix::Versions;
+use kingbus_harness::mysqld::Version;
 use kingbus_harness::tree;
 use serde_json::{Value, json};
 
@@ -72,7 +73,11 @@ const DIFFERENCES: &[&str] = &[
 
 #[test]
 fn values_keys_and_schemas_match_the_real_engine() {
-    let pipeline = Pipeline::start("debezium", Versions::LATEST, FLAGS);
+    let pipeline = Pipeline::start(
+        "debezium",
+        Versions::all(Version::V9_6).source_min(Version::V9_6),
+        FLAGS,
+    );
     let (source, mode) = (&pipeline.source, env::var("DEBEZIUM").ok());
     let engine = mode
         .is_some()

@@ -32,7 +32,12 @@ fn all_tables_are_as_expected_on_8_4() {
 }
 
 #[test]
-fn all_tables_are_as_expected_on_9_7() {
+fn all_tables_are_as_expected_on_9_6() {
+    all_tables_are_as_expected(Version::V9_6);
+}
+
+#[test]
+fn slow_all_tables_are_as_expected_on_9_7() {
     all_tables_are_as_expected(Version::V9_7);
 }
 
@@ -104,7 +109,7 @@ fn prepare(stage: &Stage, mut rng: Rng, database: &str) -> Option<Trial> {
     let current = workload.session.snapshot();
     let mistake = Mistake {
         steps: workload.steps,
-        logs_cascades: stage.source.version() == Version::V9_7,
+        logs_cascades: stage.source.version() >= Version::V9_6,
         has_later_writes: current != damaged,
         current,
     };

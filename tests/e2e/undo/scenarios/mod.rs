@@ -41,7 +41,12 @@ fn hold_on_8_4() {
 }
 
 #[test]
-fn hold_on_9_7() {
+fn hold_on_9_6() {
+    run_all(Version::V9_6);
+}
+
+#[test]
+fn slow_hold_on_9_7() {
     run_all(Version::V9_7);
 }
 
@@ -96,8 +101,8 @@ fn applies(line: &str, version: Version) -> bool {
         None => true,
         Some("mysql") => !version.is_mariadb(),
         Some("mariadb") => version.is_mariadb(),
-        Some("logged") => version == Version::V9_7,
-        Some("unlogged") => version != Version::V9_7,
+        Some("logged") => version >= Version::V9_6,
+        Some("unlogged") => version < Version::V9_6,
         Some(other) => panic!("unknown servers: {other}"),
     }
 }

@@ -10,7 +10,8 @@ use serde_json::json;
 use super::run;
 use super::server::{create_certificate, jvm};
 use crate::process::Process;
-use crate::scratch::{Scratch, cache};
+use crate::scratch::Scratch;
+use crate::tools::require;
 use crate::{http, ports, tree, wait};
 
 const APICURIO_API: &str = "/apis/ccompat/v6";
@@ -79,8 +80,7 @@ pub struct Apicurio {
 
 impl Apicurio {
     pub fn start(scratch: &Scratch) -> Apicurio {
-        let jar = cache().join("registry/target/registry-1-runner.jar");
-        assert!(jar.exists(), "Apicurio is missing: run ci/soak slow");
+        let jar = require("registry").join("registry/target/registry-1-runner.jar");
         let directory = scratch.directory("apicurio");
         let port = ports::free();
         let mut command = jvm(&directory);
@@ -117,7 +117,7 @@ impl Apicurio {
     /// Asserts that Confluent's deserializer reads the messages in a file, which `compare.py` describes.
     pub fn compare(&self, file: &Path) {
         run(python("compare.py")
-            .env("PYTHONPATH", cache().join("avro"))
+            .env("PYTHONPATH", require("registry").join("avro"))
             .arg(self.url())
             .arg(file));
     }

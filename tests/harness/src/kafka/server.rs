@@ -6,7 +6,7 @@ use std::process::Command;
 
 use super::{PASSWORD, USERS, run};
 use crate::process::{Process, tail};
-use crate::scratch::cache;
+use crate::tools::require;
 use crate::{ports, report, wait};
 
 const COMMON: &str = "\
@@ -190,8 +190,7 @@ pub(super) fn create_certificate(directory: &Path) -> PathBuf {
 
 /// Returns the command that runs one of Kafka's classes, with temporary files in `directory`.
 pub fn java(directory: &Path, class: &str) -> Command {
-    let jars = cache().join("kafka/libs");
-    assert!(jars.exists(), "Kafka is missing: run ci/test tools");
+    let jars = require("kafka").join("kafka/libs");
     let mut java = jvm(directory);
     java.arg("--class-path").arg(jars.join("*")).arg(class);
     java

@@ -12,6 +12,7 @@ use mysql::prelude::{FromRow, Queryable};
 use mysql::{Conn, Error, OptsBuilder, Row};
 
 pub use self::version::Version;
+use crate::matrix::Versions;
 use crate::process::{Process, tail};
 use crate::scratch::{Scratch, copy_directory};
 use crate::{binaries, disk, ports, report, wait};
@@ -72,32 +73,32 @@ pub struct Server {
 }
 
 impl Server {
-    /// Starts a new, empty server of the latest version in the directory `name`. `flags` override
+    /// Starts a new, empty server of the default version in the directory `name`. `flags` override
     /// the defaults.
     pub fn start(scratch: &Scratch, name: &str, flags: &[&str]) -> Server {
-        Server::start_version(scratch, name, Version::LATEST, flags)
+        Server::start_version(scratch, name, Versions::DEFAULT.source(), flags)
     }
 
-    /// Like [`start`](Self::start), with this version if it is installed. `flags` are
+    /// Like [`start`](Self::start), with this version. `flags` are
     /// [translated](Version::translate_flag) for it. Tests get their versions from
-    /// [`Versions`](crate::matrix::Versions).
+    /// [`Versions`].
     pub fn start_version(
         scratch: &Scratch,
         name: &str,
         version: Version,
         flags: &[&str],
     ) -> Server {
-        Server::create(&scratch.directory(name), name, version.or_latest(), flags)
+        Server::create(&scratch.directory(name), name, version, flags)
     }
 
-    /// Starts a new, empty server of the latest version in this directory.
+    /// Starts a new, empty server of the default version in this directory.
     pub fn start_in(directory: &Path, name: &str, flags: &[&str]) -> Server {
-        Server::create(directory, name, Version::LATEST, flags)
+        Server::create(directory, name, Versions::DEFAULT.source(), flags)
     }
 
-    /// Starts a server of the latest version on the existing data in `directory/data`.
+    /// Starts a server of the default version on the existing data in `directory/data`.
     pub fn start_on(directory: &Path, name: &str, flags: &[&str]) -> Server {
-        Server::launch(directory, name, Version::LATEST, flags)
+        Server::launch(directory, name, Versions::DEFAULT.source(), flags)
     }
 
     fn create(directory: &Path, name: &str, version: Version, flags: &[&str]) -> Server {
@@ -139,7 +140,9 @@ impl Server {
             match self.version {
                 Version::Maria10_11 | Version::Maria11_8 => [FLAGS_MARIADB, FLAGS_5_7],
                 Version::V5_7 => [FLAGS_MYSQL, FLAGS_5_7],
-                Version::V8_0 | Version::V8_4 | Version::V9_7 => [FLAGS_MYSQL, FLAGS_8_0],
+                Version::V8_0 | Version::V8_4 | Version::V9_6 | Version::V9_7 => {
+                    [FLAGS_MYSQL, FLAGS_8_0]
+                }
             }
             .concat(),
         );

@@ -42,7 +42,9 @@ fn build(directory: &Path, version: Version, is_lowercase: bool) {
     // The redo log is copied for every server, so it is kept small.
     let redo_log = match version {
         Version::Maria10_11 | Version::Maria11_8 | Version::V5_7 => REDO_LOG_5_7,
-        Version::V8_0 | Version::V8_4 | Version::V9_7 => "--innodb-redo-log-capacity=8M",
+        Version::V8_0 | Version::V8_4 | Version::V9_6 | Version::V9_7 => {
+            "--innodb-redo-log-capacity=8M"
+        }
     };
     let mut flags = vec![redo_log];
     flags.extend(is_lowercase.then_some(LOWERCASE_NAMES));

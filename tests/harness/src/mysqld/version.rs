@@ -3,8 +3,6 @@
 use std::fmt;
 use std::str::FromStr;
 
-use crate::binaries;
-
 /// A release series. Older versions compare less, and MariaDB has the replication syntax of the oldest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Version {
@@ -16,6 +14,9 @@ pub enum Version {
     V5_7,
     V8_0,
     V8_4,
+    /// The first version that logs cascades.
+    V9_6,
+    /// Only Debian sid has it, for as long as it is the latest, so no test of the gate may use it.
     V9_7,
 }
 
@@ -52,10 +53,16 @@ const IN_MARIADB: &[(&str, &str)] = &[
 
 impl Version {
     /// All MySQL versions, oldest first.
-    pub const ALL: [Version; 4] = [Version::V5_7, Version::V8_0, Version::V8_4, Version::V9_7];
+    pub const ALL: [Version; 5] = [
+        Version::V5_7,
+        Version::V8_0,
+        Version::V8_4,
+        Version::V9_6,
+        Version::V9_7,
+    ];
 
-    /// The version that is always installed, and that substitutes for any other that is not.
-    pub const LATEST: Version = Version::V9_7;
+    /// The version of the tests that name none.
+    pub const DEFAULT: Version = Version::V8_4;
 
     pub fn is_mariadb(self) -> bool {
         self < Version::V5_7
@@ -73,15 +80,6 @@ impl Version {
         )
     }
 
-    /// Returns this version if it is installed, otherwise [`LATEST`](Self::LATEST).
-    pub fn or_latest(self) -> Version {
-        if self.is_mariadb() || binaries::is_installed(self) {
-            self
-        } else {
-            Version::LATEST
-        }
-    }
-
     /// Translates a replication statement, or the name of a variable or status column, from the
     /// syntax of the latest version. This is text substitution: keywords must be in upper case, and
     /// string literals are not exempt.
@@ -92,7 +90,7 @@ impl Version {
             }
             Version::V5_7 => &[RENAMED_AFTER_8_0, RENAMED_AFTER_5_7],
             Version::V8_0 => &[RENAMED_AFTER_8_0],
-            Version::V8_4 | Version::V9_7 => &[],
+            Version::V8_4 | Version::V9_6 | Version::V9_7 => &[],
         };
         let renamed = renamed.iter().copied().flatten();
         renamed.fold(sql.to_owned(), |sql, (new, old)| sql.replace(new, old))
@@ -128,6 +126,7 @@ impl fmt::Display for Version {
             Version::V5_7 => "5.7",
             Version::V8_0 => "8.0",
             Version::V8_4 => "8.4",
+            Version::V9_6 => "9.6",
             Version::V9_7 => "9.7",
         })
     }
@@ -139,6 +138,6 @@ impl FromStr for Version {
     fn from_str(text: &str) -> Result<Version, String> {
         let mut all = Version::ALL.into_iter();
         all.find(|version| version.to_string() == text)
-            .ok_or_else(|| format!("unknown MySQL version `{text}`: use 5.7, 8.0, 8.4 or 9.7"))
+            .ok_or_else(|| format!("unknown MySQL version `{text}`: use 5.7, 8.0, 8.4, 9.6 or 9.7"))
     }
 }

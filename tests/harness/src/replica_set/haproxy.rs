@@ -86,7 +86,8 @@ impl HaProxy {
         let directory = scratch.directory("haproxy");
         let file = directory.join("haproxy.cfg");
         fs::write(&file, text).expect("a configuration file");
-        let mut command = Command::new("/usr/sbin/haproxy");
+        crate::tools::require("haproxy");
+        let mut command = Command::new(crate::binaries::system("haproxy"));
         command.args(["-db", "-f"]).arg(file);
         let _process = Process::start("haproxy", command, &directory.join("log"));
         HaProxy { port, _process }

@@ -49,7 +49,7 @@ impl Layout {
     pub const PAIR: Layout = Layout {
         nodes: 1,
         servers: 2,
-        versions: Versions::LATEST,
+        versions: Versions::DEFAULT,
         semi_sync: true,
         proxied: false,
         managed: true,

@@ -124,7 +124,7 @@ pub fn log_settings(generator: &mut Generator, version: Version) -> String {
     let json = generator.pick(&["", "PARTIAL_JSON"]);
     let others = match version {
         Version::V5_7 => return format!("SET binlog_row_image = '{image}'"),
-        Version::V8_0 | Version::V8_4 | Version::V9_7 => {
+        Version::V8_0 | Version::V8_4 | Version::V9_6 | Version::V9_7 => {
             format!(
                 "binlog_transaction_compression = {compresses}, binlog_row_value_options = '{json}'"
             )

@@ -120,12 +120,12 @@ fn main() -> ExitCode {
     // Failed checks are reported together with the results.
     panic::set_hook(Box::new(|_| ()));
     let mut clients = replicas::clients(&arguments);
-    clients.extend(mysql_tools::clients(Version::LATEST));
+    clients.extend(mysql_tools::clients(Version::V9_7));
     // The rows of one MySQL version need none of the readers' packages.
     if only.parse::<Version>().is_err() {
         clients.extend(readers::clients(&arguments));
     }
-    let mut groups = vec![(Version::LATEST, clients)];
+    let mut groups = vec![(Version::V9_7, clients)];
     groups.extend(older_mysql::VERSIONS.map(|version| (version, older_mysql::clients(version))));
     let mut results = Vec::new();
     for (source, mut clients) in groups {
@@ -151,11 +151,6 @@ fn main() -> ExitCode {
 
 /// Runs the clients against a source of this version and a node, and returns their table rows.
 fn rows(source: Version, clients: &[Client]) -> Vec<page::Row> {
-    assert_eq!(
-        source.or_latest(),
-        source,
-        "MySQL {source} is not installed"
-    );
     let is_known = |flag: &&str| source > Version::V5_7 || !flag.contains("row-metadata");
     let flags: Vec<&str> = FLAGS.iter().copied().filter(is_known).collect();
     let both = SideBySide::start("clients", Versions::all(source), &flags, BEFORE);

@@ -28,7 +28,7 @@ pub fn clients(version: Version) -> Vec<Client> {
     let end = version.translate("SHOW BINARY LOG STATUS");
     let replicas = version.translate("--execute=SHOW REPLICAS");
     // The latest client disables its own commands by default.
-    let status = &["--commands", "--execute=status"][usize::from(version < Version::LATEST)..];
+    let status = &["--commands", "--execute=status"][usize::from(version < Version::V9_7)..];
     vec![
         client(
             "mysqlbinlog",

@@ -21,7 +21,7 @@ const LATER: &str =
 pub fn clients(arguments: &Arguments) -> Vec<Client> {
     let (old, maria) = (arguments.servers.clone(), arguments.servers.clone());
     vec![
-        mysql(Version::LATEST),
+        mysql(Version::V9_7),
         Client {
             name: "MySQL 5.6 replica",
             version: "5.6.24".to_owned(),

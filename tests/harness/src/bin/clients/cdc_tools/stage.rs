@@ -40,7 +40,6 @@ pub struct Stage {
 impl Stage {
     /// Starts a source with some rows, two replicas, and a node with `--start now`.
     pub fn start(version: Version, tools: Vec<Tool>) -> Stage {
-        assert_eq!(version.or_latest(), version, "{version} is not installed");
         let scratch = Scratch::new("cdc-tools");
         let server = |name| Server::start_version(&scratch, name, version, &[]);
         let store = server("store");
