@@ -8,23 +8,26 @@ use std::{env, fs, thread};
 
 use kingbus_harness::kingbus::Cluster;
 use kingbus_harness::scratch::Scratch;
-use kingbus_harness::{report, tree, wait};
+use kingbus_harness::{report, tools, tree, wait};
 
 /// Stands in for cargo-nextest. It runs `$SELF_TEST` once for each name in `$NAMES`, or for the name
-/// in a filter `test(=NAME)`, and prints the results in nextest's format.
+/// in a filter `test(=NAME)`, and writes nextest's JUnit report.
 const NEXTEST: &str = r#"
 nextest_tool() { :; }
 rocksdb_for_tests() { :; }
+system_tools() { :; }
 build_binary() { :; }
+junit_file() { echo "$work/junit.xml"; }
 cargo() {
-  local name names=$NAMES failures=() passed=0
+  local name names=$NAMES status=0
   [[ ! $* =~ test\(=([a-z_]+)\) ]] || names=${BASH_REMATCH[1]}
   for name in $names; do
-    if NEXTEST_TEST_NAME=$name "$SELF" --exact "$SELF_TEST"; then ((++passed)); else failures+=("$name"); fi
+    echo "<testcase name=\"$name\" classname=\"kingbus-e2e::e2e\">" >>"$(junit_file)"
+    NEXTEST_TEST_NAME=$name "$SELF" --exact "$SELF_TEST" && continue
+    echo '<failure type="test failure with exit code 101"/>' >>"$(junit_file)"
+    status=100
   done
-  local total=$((passed + ${#failures[@]}))
-  echo "     Summary [   1.000s] $total tests run: $passed passed, ${#failures[@]} failed"
-  for name in "${failures[@]}"; do echo "        FAIL [   1.000s] (1/9) kingbus-e2e::e2e $name"; done
+  return $status
 }
 "#;
 
@@ -65,6 +68,22 @@ fn failed_section_hides_only_those_that_need_it() {
     assert!(log.contains("\n  section a\n      ci/test a\n"), "{log}");
     assert!(log.contains("=== b") && !log.contains("continued"), "{log}");
     assert!(log.contains("not run, because a failed"), "{log}");
+}
+
+#[test]
+fn gate_has_one_summary_and_fails_if_a_script_skips_a_test() {
+    let scratch = Scratch::new("gate-nested");
+    let inner = "set -euo pipefail; . ci/lib/sections; section_a() { skipped t 'no server'; }
+                 run_logged /nonexistent 'Only a passed' section a";
+    let script = r#"run_script bash -c "$INNER""#;
+    let (log, succeeded) = run(&scratch, script, &[("INNER", inner)]);
+    assert!(succeeded && !log.contains("Only a passed"), "{log}");
+    assert!(log.contains("Skipped:\n  no server\n      t\n"), "{log}");
+
+    for script in [&format!("{script}; forbid_skipped"), "run_script false"] {
+        let (log, succeeded) = run(&scratch, script, &[("INNER", inner)]);
+        assert!(!succeeded && log.ends_with("\nFAILED\n"), "{log}");
+    }
 }
 
 #[test]
@@ -125,10 +144,16 @@ fn only_timeouts_are_retried_and_only_once() {
     }
     let scratch = Scratch::new("gate-retries");
     let attempts = scratch.directory("attempts");
+    // A new machine without micromamba.
+    let functions = "command() { [ \"$2\" != micromamba ] && builtin command \"$@\"; }";
+    fs::write(scratch.path().join("functions"), functions).expect("written");
+    let path = |name| scratch.path().join(name).display().to_string();
     let variables = [
+        ("BASH_ENV", &*path("functions")),
+        ("XDG_CACHE_HOME", &*path("cache")),
         (
             "NAMES",
-            "passes skips flaky hangs corrupts corrupts_and_hangs corrupts_and_passes \
+            "passes skips lacks_a_server flaky hangs corrupts corrupts_and_hangs corrupts_and_passes \
              crashes_and_hangs aborts_and_hangs",
         ),
         ("SELF_TEST", "gate::only_timeouts_are_retried_and_only_once"),
@@ -152,9 +177,9 @@ fn only_timeouts_are_retried_and_only_once() {
         assert_eq!(log.contains(&repeat), name != "flaky", "{log}");
     }
     for part in [
-        "Skipped:\n  skips: not here\n",
+        "Skipped:\n  MySQL comes from conda-forge, which needs micromamba. See CONTRIBUTING.md\n      lacks_a_server\n  not here\n      skips\n",
         "Flaky:\n  flaky (ROUNDS=3): waited 0ns for this: nothing\n",
-        "tests: 2 passed, 6 failed, 1 skipped\n",
+        "tests: 2 passed, 6 failed, 2 skipped\n",
     ] {
         assert!(log.contains(part), "no `{part}` in {log}");
     }
@@ -184,6 +209,7 @@ fn play(name: &str, attempts: &Path) {
     match name {
         "passes" => return,
         "skips" => return report::skipped("not here"),
+        "lacks_a_server" => drop(tools::require("mysql-8.4")),
         "flaky" if !earlier.is_empty() => return,
         "corrupts" => panic!("different data"),
         "corrupts_and_hangs" => panic_in_a_thread(),
