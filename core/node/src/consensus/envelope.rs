@@ -411,6 +411,13 @@ fn parse_head(frame: &[u8]) -> Result<(usize, Vec<usize>, Envelope), PeerError> 
 mod tests {
     use super::*;
 
+    /// RUSTSEC-2024-0437 is a recursion over nested groups, which protobuf 2 does not have.
+    #[test]
+    fn nested_unknown_groups_are_rejected_without_recursion() {
+        let start_of_group_99 = [0x9b, 0x06];
+        assert!(Message::parse_from_bytes(&start_of_group_99.repeat(1_000_000)).is_err());
+    }
+
     /// Builds the frame of an append with these payloads.
     fn frame(payloads: &[&'static [u8]]) -> Bytes {
         let entry = |payload: &&'static [u8]| Entry {
