@@ -177,7 +177,8 @@ fn only_timeouts_are_retried_and_only_once() {
         assert_eq!(log.contains(&repeat), name != "flaky", "{log}");
     }
     for part in [
-        "Skipped:\n  MySQL comes from conda-forge, which needs micromamba. See CONTRIBUTING.md\n      lacks_a_server\n  not here\n      skips\n",
+        "Skipped:\n  MySQL comes from conda-forge, which needs micromamba.",
+        "\n      lacks_a_server\n  not here\n      skips\n",
         "Flaky:\n  flaky (ROUNDS=3): waited 0ns for this: nothing\n",
         "tests: 2 passed, 6 failed, 2 skipped\n",
     ] {

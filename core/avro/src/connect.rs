@@ -45,19 +45,19 @@ pub(crate) enum Kind {
 }
 
 impl ConnectSchema {
-    pub fn parse(json: &[u8]) -> Result<ConnectSchema, Error> {
+    pub(crate) fn parse(json: &[u8]) -> Result<ConnectSchema, Error> {
         serde_json::from_slice(json).map_err(|error| Error::Schema(error.to_string()))
     }
 
     /// Returns the schema of an array's items or a map's values.
-    pub fn items(&self) -> Result<&ConnectSchema, Error> {
+    pub(crate) fn items(&self) -> Result<&ConnectSchema, Error> {
         self.items
             .as_deref()
             .ok_or_else(|| Error::Schema("an array or map has no item type".into()))
     }
 
     /// Whether null comes first in the union of an optional field. Avro wants the default's type first.
-    pub fn is_null_first(&self) -> bool {
+    pub(crate) fn is_null_first(&self) -> bool {
         self.default.is_none()
     }
 }

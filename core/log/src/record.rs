@@ -224,7 +224,7 @@ fn place(offset: u64) -> u32 {
 }
 
 /// Returns the checksum stored at the end of a 64-byte segment or record header.
-pub fn header_crc(header: &[u8]) -> u32 {
+pub(crate) fn header_crc(header: &[u8]) -> u32 {
     u32::from_le_bytes([header[60], header[61], header[62], header[63]])
 }
 

@@ -25,7 +25,7 @@ const CLAIM_BYTES_INJECTED: usize = 1024;
 pub(super) const UNCHAINED: &str = "broken checksum chain";
 
 /// Reads a segment: `read(offset, len)` returns `len` bytes, fewer only at the end of the file.
-pub type Read<'a> = dyn FnMut(u64, usize) -> Result<Bytes, LogError> + 'a;
+pub(crate) type Read<'a> = dyn FnMut(u64, usize) -> Result<Bytes, LogError> + 'a;
 
 /// Stored bytes that have changed since they became durable.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,7 +55,7 @@ impl std::fmt::Display for Corruption {
 
 /// How a segment ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Tail {
+pub(crate) enum Tail {
     /// Sealed; the offset after the seal.
     Sealed(u64),
     /// Not sealed: the offset after the last complete record, and the checksum of its header.
@@ -99,7 +99,7 @@ impl Window<'_, '_> {
 
 /// Scans a segment from its header or from a record. `each` receives every complete record: header,
 /// body offset and body. `last` means that no later segment exists, so the tail may be torn.
-pub fn scan(
+pub(crate) fn scan(
     cluster: Uuid,
     (segment, mut offset): (SegmentId, u64),
     last: bool,

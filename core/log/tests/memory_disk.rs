@@ -10,18 +10,18 @@ use kingbus_log::error::LogError;
 use kingbus_log::state::index::{Checkpoint, Row};
 use kingbus_log::{Corruption, DiskEffect, Recovered, Recovery};
 
-pub const CLUSTER: Uuid = Uuid([7; 16]);
+pub(crate) const CLUSTER: Uuid = Uuid([7; 16]);
 const SECTOR: usize = 512;
 
 /// Segment files, plus the writes that are not durable yet.
 #[derive(Default)]
-pub struct Disk {
+pub(crate) struct Disk {
     pub files: BTreeMap<u64, Vec<u8>>,
     pub pending: Vec<(u64, u64, Vec<u8>)>,
 }
 
 impl Disk {
-    pub fn take(&mut self, effects: Vec<DiskEffect>) {
+    pub(crate) fn take(&mut self, effects: Vec<DiskEffect>) {
         for effect in effects {
             match effect {
                 DiskEffect::Create {
@@ -48,20 +48,20 @@ impl Disk {
         }
     }
 
-    pub fn put(&mut self, segment: u64, offset: u64, bytes: &[u8]) {
+    pub(crate) fn put(&mut self, segment: u64, offset: u64, bytes: &[u8]) {
         let file = self.files.get_mut(&segment).expect("created before");
         let from = offset as usize;
         file[from..from + bytes.len()].copy_from_slice(bytes);
     }
 
-    pub fn sync(&mut self) {
+    pub(crate) fn sync(&mut self) {
         for (segment, offset, bytes) in std::mem::take(&mut self.pending) {
             self.put(segment, offset, &bytes);
         }
     }
 
     /// Keeps only those sectors of each unsynced write for which `keeps` returns true.
-    pub fn crash(&mut self, mut keeps: impl FnMut() -> bool) {
+    pub(crate) fn crash(&mut self, mut keeps: impl FnMut() -> bool) {
         for (segment, offset, bytes) in std::mem::take(&mut self.pending) {
             let first_cut = SECTOR - offset as usize % SECTOR;
             let mut from = 0;
@@ -75,11 +75,16 @@ impl Disk {
         }
     }
 
-    pub fn recover(&self) -> Result<Recovered, Corruption> {
+    pub(crate) fn recover(&self) -> Result<Recovered, Corruption> {
         self.recover_with(None, &[], None)
     }
 
-    pub fn read(&self, segment: SegmentId, offset: u64, len: usize) -> Result<Bytes, LogError> {
+    pub(crate) fn read(
+        &self,
+        segment: SegmentId,
+        offset: u64,
+        len: usize,
+    ) -> Result<Bytes, LogError> {
         let file = self
             .files
             .get(&segment.0)
@@ -91,7 +96,7 @@ impl Disk {
     }
 
     /// Recovers with the index's last checkpoint and row, and a bookmark.
-    pub fn recover_with(
+    pub(crate) fn recover_with(
         &self,
         checkpoint: Option<Checkpoint>,
         bookmark: &[u8],

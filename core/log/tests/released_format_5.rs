@@ -139,7 +139,7 @@ fn delivery_changes(scn: Scn) -> Vec<DeliveryChange> {
     ]
 }
 
-pub fn state() -> Applied {
+pub(crate) fn state() -> Applied {
     let raise = |applied: &mut Applied, scn| {
         let mut delivery = Delivery {
             sink_id: Some(16),

@@ -16,14 +16,14 @@ use kingbus_sink::worker::{Assignment, FenceError, Input, Output, Proposal, TICK
 use kingbus_sink::{Config, Failure, Record, Worker};
 use serde_json::Value;
 
-pub struct Log {
+pub(crate) struct Log {
     catalog: Catalog,
     pub entries: u64,
     pub config: Arc<Config>,
     pub version: Version,
 }
 
-pub struct Node {
+pub(crate) struct Node {
     pub log: Log,
     pub worker: Worker,
     /// The destination rejects the records with this key.
@@ -39,7 +39,7 @@ pub struct Node {
 }
 
 impl Log {
-    pub fn new(settings: Value, progress: Option<Progress>) -> Log {
+    pub(crate) fn new(settings: Value, progress: Option<Progress>) -> Log {
         let config =
             Config::new("s", serde_json::from_value(settings).expect("settings")).expect("valid");
         let mut log = Log {
@@ -64,16 +64,16 @@ impl Log {
         log
     }
 
-    pub fn stored(&self) -> Box<Assignment> {
+    pub(crate) fn stored(&self) -> Box<Assignment> {
         Assignment::of(&self.catalog, "s", self.version).expect("it exists")
     }
 
-    pub fn propose(&mut self, proposal: Proposal) -> Input {
+    pub(crate) fn propose(&mut self, proposal: Proposal) -> Input {
         let at = checkpoint(proposal.position().clone());
         Input::Proposed(self.apply(proposal.into_change("s", at)))
     }
 
-    pub fn apply(&mut self, change: CdcChange) -> Result<(), Refusal> {
+    pub(crate) fn apply(&mut self, change: CdcChange) -> Result<(), Refusal> {
         assert!(change.version() <= self.version);
         self.entries += 1;
         self.catalog.change_cdc(&change, Index(self.entries));
@@ -85,7 +85,7 @@ impl Log {
 }
 
 impl Node {
-    pub fn new(settings: Value) -> Node {
+    pub(crate) fn new(settings: Value) -> Node {
         Node {
             log: Log::new(settings, None),
             worker: Worker::new("s", NodeId(1)),
@@ -99,7 +99,7 @@ impl Node {
         }
     }
 
-    pub fn with_snapshot(settings: Value) -> Node {
+    pub(crate) fn with_snapshot(settings: Value) -> Node {
         Node {
             log: Log::new(settings.clone(), Some(Progress::initial())),
             ..Node::new(settings)
@@ -107,20 +107,20 @@ impl Node {
     }
 
     /// Delivers these events, and waits until the result is stored.
-    pub fn feed(&mut self, events: Vec<Event>) {
+    pub(crate) fn feed(&mut self, events: Vec<Event>) {
         self.wait(1_000);
         self.step(Input::Events(events));
         self.wait(2_000);
     }
 
-    pub fn wait(&mut self, ms: u64) {
+    pub(crate) fn wait(&mut self, ms: u64) {
         for _ in 0..ms / TICK_MS {
             self.now_ms += TICK_MS;
             self.step(Input::Observed(Some(self.log.stored())));
         }
     }
 
-    pub fn step(&mut self, input: Input) {
+    pub(crate) fn step(&mut self, input: Input) {
         self.worker.step(input, self.now_ms);
         while let Some(output) = self.worker.poll() {
             let is_rejected =
@@ -156,7 +156,7 @@ impl Node {
     }
 }
 
-pub fn checkpoint(position: StreamPosition) -> Checkpoint {
+pub(crate) fn checkpoint(position: StreamPosition) -> Checkpoint {
     Checkpoint {
         position,
         entry: Index(1),
@@ -165,7 +165,7 @@ pub fn checkpoint(position: StreamPosition) -> Checkpoint {
 }
 
 /// Returns a change of `d.t`.
-pub fn row(kind: ChangeKind, scn: u64, key: &'static str) -> Change {
+pub(crate) fn row(kind: ChangeKind, scn: u64, key: &'static str) -> Change {
     Change {
         kind,
         table: Arc::new(("d".to_owned(), "t".to_owned())),
@@ -178,7 +178,7 @@ pub fn row(kind: ChangeKind, scn: u64, key: &'static str) -> Change {
     }
 }
 
-pub fn boundary(scn: u64) -> Event {
+pub(crate) fn boundary(scn: u64) -> Event {
     Event::Boundary {
         scn: Scn(scn),
         progress: None,

@@ -29,7 +29,7 @@ pub(super) struct Queue {
 }
 
 impl Queue {
-    pub fn push(
+    pub(crate) fn push(
         &mut self,
         at_us: u64,
         stream: StreamId,
@@ -47,15 +47,15 @@ impl Queue {
     }
 
     /// Takes back events that were held up. They keep their times, so nothing overtakes them.
-    pub fn restore(&mut self, events: &mut Vec<Event>) {
+    pub(crate) fn restore(&mut self, events: &mut Vec<Event>) {
         self.heap.extend(events.drain(..));
     }
 
-    pub fn next_us(&self) -> u64 {
+    pub(crate) fn next_us(&self) -> u64 {
         self.heap.peek().map_or(0, |event| event.at_us)
     }
 
-    pub fn pop(&mut self) -> Option<Event> {
+    pub(crate) fn pop(&mut self) -> Option<Event> {
         self.heap.pop()
     }
 }

@@ -6,13 +6,13 @@ use crate::engine::trace::{Note, line};
 
 /// Turns trace events into summary lines.
 #[derive(Debug, Default)]
-pub struct Summarizer {
+pub(crate) struct Summarizer {
     meanwhile: RoutineCounts,
 }
 
 /// A line of the summary.
 #[derive(Clone, Debug)]
-pub enum SummaryLine {
+pub(crate) enum SummaryLine {
     /// A significant event and its time.
     Event(u64, Note),
     /// The routine activity between two significant events.
@@ -21,7 +21,7 @@ pub enum SummaryLine {
 
 /// Counts of routine events.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct RoutineCounts {
+pub(crate) struct RoutineCounts {
     committed: u64,
     /// All before this transaction were acknowledged, if any were.
     acknowledged: Option<u64>,
@@ -35,7 +35,7 @@ pub struct RoutineCounts {
 
 impl Summarizer {
     /// Processes a trace event. Returns the summary lines that it produces.
-    pub fn tell(
+    pub(crate) fn tell(
         &mut self,
         at_us: u64,
         note: &Note,
@@ -49,7 +49,7 @@ impl Summarizer {
     }
 
     /// Returns the routine activity since the last line.
-    pub fn rest(&self) -> Option<RoutineCounts> {
+    pub(crate) fn rest(&self) -> Option<RoutineCounts> {
         (self.meanwhile != RoutineCounts::default()).then(|| self.meanwhile.clone())
     }
 }

@@ -24,20 +24,20 @@ pub(super) struct Datagrams {
 }
 
 impl Datagrams {
-    pub fn new(transport: Box<dyn Transport>) -> Datagrams {
+    pub(crate) fn new(transport: Box<dyn Transport>) -> Datagrams {
         Datagrams {
             transport,
             in_flight: Vec::new(),
         }
     }
 
-    pub fn send(&mut self, stream: StreamId, (from, to): (usize, usize), on_arrival: Task) {
+    pub(crate) fn send(&mut self, stream: StreamId, (from, to): (usize, usize), on_arrival: Task) {
         self.transport.send(from, to, self.in_flight.len() as u64);
         self.in_flight.push(Some((stream, to, on_arrival)));
     }
 
     /// Queues the arrivals that precede the next event.
-    pub fn advance(&mut self, queue: &mut Queue) {
+    pub(crate) fn advance(&mut self, queue: &mut Queue) {
         while let Some((at_us, number)) = self.transport.receive(queue.next_us()) {
             let (stream, to, task) = self.in_flight[number as usize]
                 .take()

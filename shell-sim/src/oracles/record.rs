@@ -8,7 +8,7 @@ use kingbus_log::{Kind, LogStart, RecordHeader, Recovered};
 
 /// A record that was written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Record {
+pub(crate) enum Record {
     Entry(Entry),
     /// Term and vote.
     HardState {
@@ -26,7 +26,7 @@ pub enum Record {
 
 /// An entry as described by its record header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Entry {
+pub(crate) struct Entry {
     pub index: u64,
     pub term: u64,
     /// CRC32C of its body.

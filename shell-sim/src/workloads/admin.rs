@@ -22,7 +22,7 @@ use crate::models::operator::{definition, server};
 use crate::oracles::{HealthChecks, Verdict, check_leadership_transferred, found_by_time_is_true};
 use crate::rng::Rng;
 
-pub const WORKLOAD: Registration = Registration::new(|env| {
+pub(crate) const WORKLOAD: Registration = Registration::new(|env| {
     if env.settings.admin + env.settings.lease > 0 {
         env.add_workload(Admin {
             polls: 0,
@@ -47,7 +47,7 @@ struct Admin {
 }
 
 /// Whether an operator learns that a request has succeeded. Some replies are lost.
-pub fn is_confirmed(env: &mut Env<'_>, node: usize, reply: &AdminEffect) -> bool {
+pub(crate) fn is_confirmed(env: &mut Env<'_>, node: usize, reply: &AdminEffect) -> bool {
     if refusal(reply).is_some() {
         return false;
     }

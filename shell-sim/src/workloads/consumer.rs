@@ -18,7 +18,7 @@ use crate::engine::{Channel, Env, ProcessId, Workload};
 use crate::oracles::{ConsumerProgress, Verdict, check_diverged_lookup};
 use crate::rng::Rng;
 
-pub const WORKLOAD: Registration = Registration::new(|env| {
+pub(crate) const WORKLOAD: Registration = Registration::new(|env| {
     if env.settings.consumer > 0 {
         env.add_workload(Consumer {
             has: ConsumerProgress::default(),
@@ -232,7 +232,7 @@ impl Consumer {
 }
 
 /// Returns the lines of a change stream for these events, followed by a heartbeat.
-pub fn decode(changes: &mut Changes, pieces: &[&[u8]]) -> Vec<u8> {
+pub(crate) fn decode(changes: &mut Changes, pieces: &[&[u8]]) -> Vec<u8> {
     let mut lines = Vec::new();
     for mut events in pieces.iter().copied() {
         while !events.is_empty() || changes.has_more() {

@@ -23,7 +23,7 @@ use crate::oracles::{
 };
 use crate::rng::Rng;
 
-pub const WORKLOAD: Registration = Registration::new(|env| {
+pub(crate) const WORKLOAD: Registration = Registration::new(|env| {
     if env.settings.dba > 0 {
         env.add_workload(Dba {
             connection: ReplicaId(0),

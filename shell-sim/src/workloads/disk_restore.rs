@@ -17,7 +17,7 @@ use crate::schedule::{Fault, FaultSyntax, Schedule, Target, What, syntax};
 
 const RETRY_US: u64 = 20_000;
 
-pub const WORKLOAD: Registration = Registration {
+pub(crate) const WORKLOAD: Registration = Registration {
     faults: Some(FaultSyntax::of::<RestoreFault>()),
     probes: &[("disk_restored", Rate::Expected)],
     profile: Some((profile, 2)),

@@ -14,7 +14,7 @@ use crate::schedule::{
 };
 
 /// The number of replication domains that clients write to, or 0 for MySQL.
-pub const DOMAINS: Setting = Setting {
+pub(crate) const DOMAINS: Setting = Setting {
     name: "mariadb_domains",
     default: 0,
     max: DOMAIN_WEIGHTS.len() as u64,
@@ -22,7 +22,7 @@ pub const DOMAINS: Setting = Setting {
 
 const SCHEDULES_PPM: u64 = 150_000;
 
-pub const WORKLOAD: Registration = Registration {
+pub(crate) const WORKLOAD: Registration = Registration {
     settings: &[DOMAINS],
     faults: Some(FaultSyntax::of::<MariadbFault>().enabled_by(DOMAINS.name)),
     probes: &[

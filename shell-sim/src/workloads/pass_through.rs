@@ -24,7 +24,7 @@ const LAG_MS: Setting = Setting {
 
 const SCHEDULES_PPM: u64 = 150_000;
 
-pub const WORKLOAD: Registration = Registration {
+pub(crate) const WORKLOAD: Registration = Registration {
     settings: &[LAG_MS],
     probes: &[
         ("statement_kept_its_state", Rate::Expected),

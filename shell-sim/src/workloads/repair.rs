@@ -18,13 +18,14 @@ use crate::oracles::{
 };
 use crate::schedule::{Fault, Hardware, Structure, What};
 
-pub const WORKLOAD: Registration = Registration::new(|env| env.add_workload(Repair::default()));
+pub(crate) const WORKLOAD: Registration =
+    Registration::new(|env| env.add_workload(Repair::default()));
 
 /// The operator restores data that no node has this long after the fault phase.
 const BACKUP_US: u64 = 15_000_000;
 
 #[derive(Default)]
-pub struct Repair {
+pub(crate) struct Repair {
     nodes: PerNode<Maintenance>,
 }
 
@@ -159,7 +160,7 @@ impl Workload for Repair {
 
 impl Repair {
     /// Whether a node's disk has ever been corrupt or unreadable during a job.
-    pub fn was_corrupt(&self, node: usize) -> bool {
+    pub(crate) fn was_corrupt(&self, node: usize) -> bool {
         self.nodes[node].was_corrupt
     }
 

@@ -35,7 +35,7 @@ const CLOCK_TICKS: u64 = 10_000 / TICK_MS;
 const PUBLISH_TICKS: u64 = 500 / TICK_MS;
 
 /// The destinations of the node's effects.
-pub struct EffectSinks {
+pub(crate) struct EffectSinks {
     pub peers: StreamPeers,
     pub source: Connector,
     /// Client connections.
@@ -50,7 +50,7 @@ pub struct EffectSinks {
 }
 
 /// The node and its queues.
-pub struct Driver {
+pub(crate) struct Driver {
     node: Node,
     inputs: Inputs,
     outlets: EffectSinks,
@@ -66,7 +66,7 @@ pub struct Driver {
 
 /// Why the driver stopped unexpectedly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum DriverError {
+pub(crate) enum DriverError {
     /// A disk thread has exited.
     DiskGone,
 }
@@ -81,7 +81,7 @@ impl std::fmt::Display for DriverError {
 
 impl Driver {
     /// Creates a driver for a node that has not been polled yet.
-    pub fn new(
+    pub(crate) fn new(
         node: Node,
         inputs: Inputs,
         outlets: EffectSinks,
@@ -101,7 +101,7 @@ impl Driver {
     }
 
     /// Drives the node until `stop`, then lets the disk finish. Its thread must never block.
-    pub async fn run(mut self, stop: oneshot::Receiver<()>) -> Result<(), DriverError> {
+    pub(crate) async fn run(mut self, stop: oneshot::Receiver<()>) -> Result<(), DriverError> {
         let ended = self.drive(stop).await;
         // After a failure, the node may still hold unpolled effects.
         if let (Some(recording), Ok(())) = (&mut self.recording, &ended) {

@@ -32,17 +32,17 @@ use tokio_util::task::AbortOnDropHandle;
 use tracing::{info, warn};
 
 /// Time allowed at shutdown for clients to disconnect and for the disk to finish its writes.
-pub const STOP_TIMEOUT: Duration = Duration::from_millis(700);
+pub(crate) const STOP_TIMEOUT: Duration = Duration::from_millis(700);
 
 /// One stream's side of the MySQL port and of the admin port.
 #[derive(Clone)]
-pub struct StreamPorts {
+pub(crate) struct StreamPorts {
     pub mysql: Arc<kingbus_mysql_port::Port>,
     pub admin: kingbus_admin::Port,
 }
 
 /// The open ports.
-pub struct Ports {
+pub(crate) struct Ports {
     pub default: StreamPorts,
     stop: watch::Sender<bool>,
     replicas: AbortOnDropHandle<()>,
@@ -50,7 +50,7 @@ pub struct Ports {
 
 impl Ports {
     /// Starts accepting connections, each under the configuration current at that time.
-    pub fn open(
+    pub(crate) fn open(
         mut changes: watch::Receiver<Arc<Config>>,
         identity: &Identity,
         keys: &Keys,
@@ -141,14 +141,14 @@ impl Ports {
     }
 
     /// Also serves the kingbus 0.8 API on `listener`.
-    pub fn listen_08(&self, listener: TcpListener) {
+    pub(crate) fn listen_08(&self, listener: TcpListener) {
         let admin = &self.default.admin;
         let listen = legacy::listen(admin.clone(), listener);
         admin.host.tasks.spawn_critical("0.8 API", listen);
     }
 
     /// Disconnects the replicas, so that they move to another node immediately.
-    pub async fn close(self) {
+    pub(crate) async fn close(self) {
         self.stop.send_replace(true);
         if timeout(STOP_TIMEOUT, self.replicas).await.is_err() {
             warn!("timed out closing client connections");
@@ -158,7 +158,7 @@ impl Ports {
 
 impl StreamPorts {
     /// Returns another stream's side of the same ports.
-    pub fn for_stream(
+    pub(crate) fn for_stream(
         &self,
         changes: watch::Receiver<Arc<Config>>,
         identity: &Identity,
@@ -198,7 +198,7 @@ impl StreamPorts {
     }
 
     /// Lets the clients of these ports choose another stream.
-    pub fn add(&self, name: &str, other: &StreamPorts) {
+    pub(crate) fn add(&self, name: &str, other: &StreamPorts) {
         self.mysql
             .streams
             .lock()
@@ -210,7 +210,7 @@ impl StreamPorts {
     }
 
     /// Undoes [`add`](Self::add), and disconnects that stream's clients.
-    pub fn remove(&self, name: &str, other: &StreamPorts) {
+    pub(crate) fn remove(&self, name: &str, other: &StreamPorts) {
         self.mysql.streams.lock().remove(name);
         self.admin.others.lock().remove(name);
         other.refuse("the stream is closed on this node");
@@ -218,7 +218,7 @@ impl StreamPorts {
     }
 
     /// Hands the ports over to the node once the log is open. The node then decides whether to serve.
-    pub fn attach_node(&self, reader: Reader, node: Arc<NodeHandle>) {
+    pub(crate) fn attach_node(&self, reader: Reader, node: Arc<NodeHandle>) {
         self.refuse("this node is starting");
         assert!(self.mysql.reader.set(reader).is_ok(), "one log");
         assert!(self.mysql.requests.set(node.clone()).is_ok(), "one node");
@@ -226,7 +226,7 @@ impl StreamPorts {
     }
 
     /// Marks the log as untrustworthy: clients get `refusal` and the admin port reports `status`.
-    pub fn node_is_corrupt(&self, refusal: &str, status: Status) {
+    pub(crate) fn node_is_corrupt(&self, refusal: &str, status: Status) {
         self.refuse(refusal);
         self.answer(Backend::Corrupt(Arc::new(status)));
     }

@@ -53,7 +53,7 @@ pub(crate) struct Feed {
 
 /// The archive's end of a dump.
 #[derive(Clone)]
-pub struct ArchiveSink {
+pub(crate) struct ArchiveSink {
     replica: ReplicaId,
     registry: Registry,
     /// Bytes from the archive that the client has not consumed yet.
@@ -206,7 +206,7 @@ impl Feeds {
 
 impl ArchiveSink {
     /// Sends events as soon as the client has credit.
-    pub async fn send(&self, events: Vec<u8>, memory: &Arc<Reservation>) {
+    pub(crate) async fn send(&self, events: Vec<u8>, memory: &Arc<Reservation>) {
         if events.is_empty() {
             return;
         }

@@ -21,7 +21,7 @@ const DUMP_BYTES: usize = 7 << 20;
 
 /// Sends a client the requested transactions that only the archive has. Returns the request for the
 /// remainder, or `None` if the archive is not involved.
-pub async fn serve_archived(
+pub(crate) async fn serve_archived(
     archive: &Archive,
     requests: &NodeHandle,
     (mut request, server_id): (DumpRequest, u32),

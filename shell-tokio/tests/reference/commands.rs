@@ -51,7 +51,7 @@ const TOPICS: [(&str, &str, &[&str]); 5] = [
 ];
 
 /// Returns the overview page and the named topic pages.
-pub fn pages() -> (String, Vec<(&'static str, String)>) {
+pub(crate) fn pages() -> (String, Vec<(&'static str, String)>) {
     let mut all = help::command();
     all.build();
     let connects = all.find_subcommand(CONNECTS_ONLY).expect("it exists");

@@ -54,7 +54,7 @@ files change.
 ";
 
 /// Renders the page.
-pub fn page() -> String {
+pub(crate) fn page() -> String {
     HEAD.to_owned() + &section("", &Type::of::<File>())
 }
 

@@ -10,7 +10,7 @@ use serde_json::{Map, Value, json};
 use super::schema::{Type, unwrapped};
 
 /// Renders the whole file.
-pub fn text() -> String {
+pub(crate) fn text() -> String {
     let settings = SchemaSettings::draft2020_12();
     let settings = settings.with(|all| all.definitions_path = "/components/schemas".into());
     let mut types = settings.into_generator();

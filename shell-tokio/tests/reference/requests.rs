@@ -46,7 +46,7 @@ const STATUS: &str = "\
 ";
 
 /// Renders the HTTP page.
-pub fn page() -> String {
+pub(crate) fn page() -> String {
     let all = routes::all();
     let rows = all.iter().map(|route| {
         let is_open = route.request.split(' ').any(auth::is_open);
@@ -91,7 +91,7 @@ fn bodies(all: &[Route]) -> String {
 }
 
 /// Renders the status page.
-pub fn status_page() -> String {
+pub(crate) fn status_page() -> String {
     let rows = status("", &Type::of::<NodeStatus>(), &mut Vec::new());
     STATUS.to_owned() + &table(["field", "value", "meaning"], rows)
 }

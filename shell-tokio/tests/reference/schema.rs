@@ -7,7 +7,7 @@ use serde_json::Value;
 
 /// A type's schema, with all the types that it contains inlined.
 #[derive(Clone)]
-pub struct Type {
+pub(crate) struct Type {
     schema: Value,
     /// The schema for serializing. Properties are sorted by name, but its `required` lists them in
     /// the order of declaration.
@@ -15,18 +15,18 @@ pub struct Type {
 }
 
 /// A field of a struct.
-pub struct Field {
+pub(crate) struct Field {
     pub name: String,
     pub kind: Type,
     pub is_required: bool,
 }
 
 impl Type {
-    pub fn of<T: JsonSchema>() -> Type {
+    pub(crate) fn of<T: JsonSchema>() -> Type {
         Type::new(SchemaGenerator::subschema_for::<T>)
     }
 
-    pub fn new(schema_of: SchemaOf) -> Type {
+    pub(crate) fn new(schema_of: SchemaOf) -> Type {
         let settings = SchemaSettings::draft2020_12().with(|all| all.inline_subschemas = true);
         let schema =
             |settings: SchemaSettings| schema_of(&mut settings.into_generator()).to_value();
@@ -38,7 +38,7 @@ impl Type {
 
     /// Returns the fields in the order of declaration, except that those which are omitted when
     /// empty come last. Any type other than a struct has none.
-    pub fn fields(&self) -> Vec<Field> {
+    pub(crate) fn fields(&self) -> Vec<Field> {
         let position = |schema: &Value, name: &str| {
             let required = schema["required"].as_array()?;
             required.iter().position(|required| required == name)
@@ -55,12 +55,12 @@ impl Type {
     }
 
     /// Returns the type of the elements, if this is a list.
-    pub fn element(&self) -> Option<Type> {
+    pub(crate) fn element(&self) -> Option<Type> {
         self.is("array").then(|| self.part(|list| &list["items"]))
     }
 
     /// Whether values can have this JSON type, such as `object` or `null`.
-    pub fn is(&self, json_type: &str) -> bool {
+    pub(crate) fn is(&self, json_type: &str) -> bool {
         match &self.schema["type"] {
             Value::Array(types) => types.iter().any(|one| one == json_type),
             one => one == json_type,
@@ -68,13 +68,13 @@ impl Type {
     }
 
     /// Whether both are structs with the same fields.
-    pub fn is_same_struct(&self, other: &Type) -> bool {
+    pub(crate) fn is_same_struct(&self, other: &Type) -> bool {
         let fields = &self.schema["properties"];
         fields.is_object() && *fields == other.schema["properties"]
     }
 
     /// Returns the name of the type for users. Structs have none.
-    pub fn label(&self) -> &'static str {
+    pub(crate) fn label(&self) -> &'static str {
         match self.schema["format"].as_str() {
             Some("path") => "path",
             Some("gtid-set") => "GTID set",
@@ -90,7 +90,7 @@ impl Type {
     }
 
     /// Returns the doc comment as one line.
-    pub fn doc(&self) -> String {
+    pub(crate) fn doc(&self) -> String {
         unwrapped(self.schema["description"].as_str().unwrap_or_default())
     }
 
@@ -104,7 +104,7 @@ impl Type {
 
 impl Field {
     /// Returns the doc comment without its `Default:` line. Panics if there is none.
-    pub fn meaning(&self) -> String {
+    pub(crate) fn meaning(&self) -> String {
         let doc = self.kind.doc();
         let text = doc.split_once(" Default: ").map_or(&*doc, |(text, _)| text);
         assert!(!text.is_empty(), "`{}` needs a doc comment", self.name);
@@ -112,14 +112,14 @@ impl Field {
     }
 
     /// Returns the default that the doc comment states.
-    pub fn default(&self) -> Option<String> {
+    pub(crate) fn default(&self) -> Option<String> {
         let doc = self.kind.doc();
         Some(doc.split_once(" Default: ")?.1.to_owned())
     }
 }
 
 /// Joins the lines of a doc comment, and writes Rust's `None` as JSON's `null`.
-pub fn unwrapped(doc: &str) -> String {
+pub(crate) fn unwrapped(doc: &str) -> String {
     let lines: Vec<&str> = doc.lines().map(str::trim).collect();
     lines.join(" ").replace("None: ", "`null`: ")
 }

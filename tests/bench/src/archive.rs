@@ -26,7 +26,7 @@ const RESTORED: u64 = 25_000;
 
 /// Measures uploading small transactions to a bucket and reading them back, compared with a plain
 /// client and with a local disk.
-pub fn transfer(arguments: &Arguments, figures: &mut Results) {
+pub(crate) fn transfer(arguments: &Arguments, figures: &mut Results) {
     println!("into a bucket, and out of it");
     let backlog = backlog::source(Size::Small, arguments.backlog_bytes());
     let (source, bytes) = (&backlog.source, backlog.source.binlog_bytes());
@@ -128,7 +128,7 @@ fn read(backlog: &Backlog, node: &Node, replica: &Server, from: &str, figures: &
 /// Alternates between archiving to a directory and no archive. Measures the ingest of a backlog by
 /// three nodes, and then the commit-to-reader latency at 200 commits per second during the
 /// following second, while the leader archives the backlog.
-pub fn cost(arguments: &Arguments, figures: &mut Results) {
+pub(crate) fn cost(arguments: &Arguments, figures: &mut Results) {
     println!("with an archive and without, in turn");
     let scratch = Scratch::new("archive-cost");
     let (source, _) = latency::source(&scratch, 0);
@@ -175,7 +175,7 @@ pub fn cost(arguments: &Arguments, figures: &mut Results) {
 }
 
 /// Measures `kingbus restore`, and `mysqlbinlog | mysql` on a server with the same settings.
-pub fn restore(arguments: &Arguments, figures: &mut Results) {
+pub(crate) fn restore(arguments: &Arguments, figures: &mut Results) {
     println!("point-in-time recovery");
     let backlog = backlog::source(Size::Small, arguments.backlog_bytes());
     let scratch = Scratch::new("restore");

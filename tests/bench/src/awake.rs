@@ -11,7 +11,7 @@ use kingbus_harness::process::Process;
 
 /// Spins until killed, leaving the resources that two hardware threads share almost entirely to the
 /// other one.
-pub fn stay_awake() -> ! {
+pub(crate) fn stay_awake() -> ! {
     loop {
         spin_loop();
     }
@@ -19,12 +19,12 @@ pub fn stay_awake() -> ! {
 
 /// One spinning process per CPU, which runs only when the CPU is otherwise idle (`SCHED_IDLE`,
 /// sched(7)).
-pub struct Awake {
+pub(crate) struct Awake {
     _idlers: Vec<Process>,
 }
 
 impl Awake {
-    pub fn start() -> Awake {
+    pub(crate) fn start() -> Awake {
         let processors = available_parallelism().expect("the system knows its processors");
         let program = current_exe().expect("this program is somewhere");
         let start = |_| {

@@ -21,12 +21,12 @@ use super::changes::{self, COLUMNS, ROW};
 use super::results::Results;
 use super::{Arguments, compare};
 
-pub const MIB: f64 = (1 << 20) as f64;
+pub(crate) const MIB: f64 = (1 << 20) as f64;
 
 /// Debezium's rate is taken from at most this many rows.
 const DEBEZIUM_ROWS_MAX: usize = 1_000_000;
 
-pub fn snapshot(arguments: &Arguments, figures: &mut Results) {
+pub(crate) fn snapshot(arguments: &Arguments, figures: &mut Results) {
     let (mut stage, rows) = (start("snapshot"), scaled(arguments, 5_000_000));
     fill(&stage, COLUMNS, ROW, rows);
     let sample = rows.min(DEBEZIUM_ROWS_MAX);
@@ -99,7 +99,7 @@ pub fn snapshot(arguments: &Arguments, figures: &mut Results) {
 }
 
 /// Reads 1,000 small tables from a replica that lags 3 s, while three more are being written.
-pub fn small_tables(figures: &mut Results) {
+pub(crate) fn small_tables(figures: &mut Results) {
     let stage = start("small-tables");
     let replica = Versions::all(Version::V8_4).start_replica(&stage.scratch, "replica", &[]);
     follow(&replica, &[stage.source.port()]);
@@ -137,7 +137,7 @@ pub fn small_tables(figures: &mut Results) {
 }
 
 /// Undoes a single UPDATE of all rows.
-pub fn undo(arguments: &Arguments, figures: &mut Results) {
+pub(crate) fn undo(arguments: &Arguments, figures: &mut Results) {
     let mut stage = start("undo");
     fill(&stage, COLUMNS, ROW, scaled(arguments, 3_200_000));
     stage.run(&["FLUSH BINARY LOGS"]);
@@ -166,7 +166,7 @@ pub fn undo(arguments: &Arguments, figures: &mut Results) {
 }
 
 /// Applies the undo of an UPDATE and of a DELETE of all rows, with each binary's command in turn.
-pub fn apply(arguments: &Arguments, figures: &mut Results) {
+pub(crate) fn apply(arguments: &Arguments, figures: &mut Results) {
     let stage = start("apply");
     let rows = scaled(arguments, 4_000_000);
     fill(&stage, COLUMNS, ROW, rows);
@@ -211,7 +211,7 @@ pub fn apply(arguments: &Arguments, figures: &mut Results) {
 }
 
 /// The rows are narrow, which is the hard case for the size of the index.
-pub fn history(arguments: &Arguments, figures: &mut Results) {
+pub(crate) fn history(arguments: &Arguments, figures: &mut Results) {
     let (stage, rows) = (start("history"), scaled(arguments, 4_000_000));
     stage.node().succeeds(&["row-index", "set", "shop.t"]);
     fill(
@@ -247,7 +247,7 @@ pub fn history(arguments: &Arguments, figures: &mut Results) {
     );
 }
 
-pub fn start(name: &str) -> Stage {
+pub(crate) fn start(name: &str) -> Stage {
     println!("{name}");
     let flags = [
         "--innodb-buffer-pool-size=1536M",
@@ -257,7 +257,7 @@ pub fn start(name: &str) -> Stage {
 }
 
 /// Scales a number of rows with `--backlog`.
-pub fn scaled(arguments: &Arguments, rows: u64) -> usize {
+pub(crate) fn scaled(arguments: &Arguments, rows: u64) -> usize {
     ((rows * arguments.backlog_bytes()) >> 30).next_multiple_of(1_000) as usize
 }
 

@@ -17,10 +17,10 @@ use mysql::prelude::Queryable;
 use super::Arguments;
 use super::results::{Results, cpu_s_per_gb, rate};
 
-pub const TABLES: usize = 16;
-pub const COLUMNS: &str = "(id BIGINT PRIMARY KEY AUTO_INCREMENT, customer INT, amount DECIMAL(12,2), \
+pub(crate) const TABLES: usize = 16;
+pub(crate) const COLUMNS: &str = "(id BIGINT PRIMARY KEY AUTO_INCREMENT, customer INT, amount DECIMAL(12,2), \
         state ENUM('new','paid'), made DATETIME(6), weight DOUBLE, email VARCHAR(80), note VARCHAR(200))";
-pub const ROW: &str =
+pub(crate) const ROW: &str =
     "NULL, RAND() * 1e6, RAND() * 1e3, 'new', NOW(6), RAND(), UUID(), REPEAT('a note ', 12)";
 
 /// Number of commits whose latency to both readers is measured.
@@ -28,7 +28,7 @@ const COMMITS: usize = 1_000;
 
 /// Measures one reader of all tables, one reader per table and a reader that matches nothing, and
 /// then the commit latency.
-pub fn changes(arguments: &Arguments, figures: &mut Results) {
+pub(crate) fn changes(arguments: &Arguments, figures: &mut Results) {
     println!("changes of rows as JSON");
     let scratch = Scratch::new("changes");
     let source = Server::start(&scratch, "source", &["--binlog-row-metadata=FULL"]);
@@ -89,7 +89,7 @@ pub fn changes(arguments: &Arguments, figures: &mut Results) {
 
 /// Inserts rows with eight typical columns, half in single-row transactions and half in
 /// transactions of 100 rows. Returns their number, which is rounded down.
-pub fn fill(source: &Server, rows: usize) -> usize {
+pub(crate) fn fill(source: &Server, rows: usize) -> usize {
     let rounds = rows / (200 * TABLES);
     let tables: Vec<String> = (0..TABLES).map(|nth| format!("shop.t{nth}")).collect();
     let each =
@@ -109,7 +109,7 @@ pub fn fill(source: &Server, rows: usize) -> usize {
     rounds * 200 * TABLES
 }
 
-pub fn ask(port: u16, query: &str) -> BufReader<TcpStream> {
+pub(crate) fn ask(port: u16, query: &str) -> BufReader<TcpStream> {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("a connection");
     write!(
         stream,
@@ -123,7 +123,7 @@ pub fn ask(port: u16, query: &str) -> BufReader<TcpStream> {
 }
 
 /// Runs these readers over the whole backlog, and returns the elapsed time and the node's CPU time.
-pub fn read(node: &mut Node, queries: &[String]) -> [Duration; 2] {
+pub(crate) fn read(node: &mut Node, queries: &[String]) -> [Duration; 2] {
     let (cpu, began, port) = (node.process().cpu(), Instant::now(), node.admin());
     thread::scope(|scope| {
         for query in queries {

@@ -31,7 +31,7 @@ const REPLICA: [&str; 3] = [
 const PAUSE: Duration = Duration::from_millis(5);
 
 /// Measures commits with each kind of acknowledger, alternating between them.
-pub fn commits(arguments: &Arguments, figures: &mut Results) {
+pub(crate) fn commits(arguments: &Arguments, figures: &mut Results) {
     println!("commits that wait for an acknowledgement");
     let scratch = Scratch::new("commits");
     let cluster = Cluster::start(&scratch, 3);
@@ -72,7 +72,7 @@ pub fn commits(arguments: &Arguments, figures: &mut Results) {
 }
 
 /// Commits `count` rows and returns each latency in milliseconds.
-pub fn commit(source: &Server, round: usize, count: u64) -> Vec<f64> {
+pub(crate) fn commit(source: &Server, round: usize, count: u64) -> Vec<f64> {
     let mut conn = source.connect();
     let begin = Instant::now();
     let one = |number: u64| {

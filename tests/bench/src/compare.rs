@@ -26,7 +26,7 @@ const READERS: [u64; 4] = [1, 16, 64, 256];
 const LINE_TIMES: usize = 3;
 
 /// A cluster whose nodes all run the same binary.
-pub struct VersionCluster {
+pub(crate) struct VersionCluster {
     /// The prefix of this binary's result names. Empty if there is only one binary.
     pub program: String,
     pub cluster: Cluster,
@@ -34,12 +34,12 @@ pub struct VersionCluster {
 }
 
 /// Returns the prefix of a binary's result names.
-pub fn label(program: &Path) -> String {
+pub(crate) fn label(program: &Path) -> String {
     format!("{}: ", program.display())
 }
 
 /// Starts a cluster of `count` nodes for the built binary and for each `--against` binary.
-pub fn clusters(arguments: &Arguments, count: usize) -> Vec<VersionCluster> {
+pub(crate) fn clusters(arguments: &Arguments, count: usize) -> Vec<VersionCluster> {
     let programs = iter::once(binaries::kingbus()).chain(arguments.against.iter().cloned());
     let start = |(at, program)| {
         let scratch = Scratch::new(&format!("turn{at}"));
@@ -64,7 +64,7 @@ pub fn clusters(arguments: &Arguments, count: usize) -> Vec<VersionCluster> {
 
 /// Measures what three nodes of each binary add to the median commit latency, and the same for the
 /// baseline program.
-pub fn latencies(arguments: &Arguments, figures: &mut Results) {
+pub(crate) fn latencies(arguments: &Arguments, figures: &mut Results) {
     println!("programs in turn: from a commit's sending until a reader has it");
     let scratch = Scratch::new("turn");
     let (source, backlog) = latency::source(&scratch, BACKLOG_BYTES);
@@ -111,7 +111,7 @@ pub fn latencies(arguments: &Arguments, figures: &mut Results) {
 }
 
 /// Measures how fast one and three nodes of each binary ingest a backlog from a source without TLS.
-pub fn drains(arguments: &Arguments, figures: &mut Results, size: Size) {
+pub(crate) fn drains(arguments: &Arguments, figures: &mut Results, size: Size) {
     println!(
         "programs in turn: a backlog of {} transactions",
         size.name()
@@ -143,7 +143,7 @@ pub fn drains(arguments: &Arguments, figures: &mut Results, size: Size) {
 /// Measures how fast one node of each binary sends events to readers. Each round uses new nodes,
 /// because chunk sizes and page placement differ between logs and would otherwise bias every round
 /// for that binary.
-pub fn fanouts(arguments: &Arguments, figures: &mut Results, size: Size, way: ConnectMode) {
+pub(crate) fn fanouts(arguments: &Arguments, figures: &mut Results, size: Size, way: ConnectMode) {
     let what = format!("{}{}", size.name(), way.name);
     println!("programs in turn: readers, fanout_{what}");
     let backlog = backlog::source(size, arguments.backlog_bytes());

@@ -14,7 +14,7 @@ use super::results::Results;
 const SERVER_ID: u32 = 940_000;
 
 /// Measures each algorithm at the level that MySQL clients request by default.
-pub fn compressed(arguments: &Arguments, figures: &mut Results, size: Size) {
+pub(crate) fn compressed(arguments: &Arguments, figures: &mut Results, size: Size) {
     println!("compressed dumps of {} transactions", size.name());
     let backlog = backlog::source(size, arguments.backlog_bytes());
     let scratch = Scratch::new("compressed");

@@ -34,7 +34,7 @@ const RECORD_BYTES: usize = 16 << 10;
 const PIECES: usize = 64;
 
 /// Returns the CPU seconds per gigabyte of the three receivers, excluding the source.
-pub fn cpu_s_of_three(bytes: u64) -> f64 {
+pub(crate) fn cpu_s_of_three(bytes: u64) -> f64 {
     let scratch = Scratch::new("carry");
     let pieces = bytes / PIECE_BYTES as u64;
     let before = own_cpu();

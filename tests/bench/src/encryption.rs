@@ -27,7 +27,7 @@ const CONNECT_MODES: [(&str, &str, ConnectMode); 3] = [
 /// Measures the time from sending a commit until a reader has it in each mode, and what the
 /// encrypted modes add to the median. The reader that connects directly to the source never uses
 /// TLS.
-pub fn encryption(arguments: &Arguments, figures: &mut Results) {
+pub(crate) fn encryption(arguments: &Arguments, figures: &mut Results) {
     println!("encrypted and not in turn: from a commit's sending until a reader has it");
     let scratch = Scratch::new("encryption");
     let source = Server::start(&scratch, "source", &latency::SYNCS);

@@ -16,7 +16,7 @@ const ROUNDS: u64 = 10;
 
 /// Kills the leader repeatedly, then transfers leadership as many times, then stops the leader as
 /// many times.
-pub fn failover(arguments: &Arguments, figures: &mut Results) {
+pub(crate) fn failover(arguments: &Arguments, figures: &mut Results) {
     println!("kill -9 of the leader, and leadership transfers, with semi-sync on and under load");
     let mut stage = Topology::new("bench-kill", 3, &[SEMI_SYNC]);
     stage.source.semi_sync_on();

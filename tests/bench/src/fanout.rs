@@ -16,7 +16,7 @@ use super::limits::own_cpu;
 use super::results::{Results, cpu_s_per_gb, rate};
 
 /// The numbers of concurrent readers to measure.
-pub const READERS: [u64; 5] = [1, 4, 16, 64, 256];
+pub(crate) const READERS: [u64; 5] = [1, 4, 16, 64, 256];
 /// Total data for all readers of one run, in multiples of the backlog. No reader gets more than one
 /// backlog. If each got only a little, most of it would end up in the kernel's queues and no reader
 /// would have to keep up with the others.
@@ -36,7 +36,7 @@ const STALLED_ID: u32 = 930_000;
 
 /// A way for readers to connect.
 #[derive(Clone, Copy)]
-pub struct ConnectMode {
+pub(crate) struct ConnectMode {
     /// The suffix used in result names.
     pub name: &'static str,
     /// Starts a reader, given the port, the server ID and its executed GTIDs.
@@ -44,24 +44,24 @@ pub struct ConnectMode {
 }
 
 /// Unencrypted.
-pub const PLAIN: ConnectMode = ConnectMode {
+pub(crate) const PLAIN: ConnectMode = ConnectMode {
     name: "",
     start: Dump::start,
 };
 /// Encrypted.
-pub const TLS: ConnectMode = ConnectMode {
+pub(crate) const TLS: ConnectMode = ConnectMode {
     name: "_tls",
     start: Dump::start_encrypted,
 };
 
 /// By file and position.
-pub const POSITION: ConnectMode = ConnectMode {
+pub(crate) const POSITION: ConnectMode = ConnectMode {
     name: "_position",
     start: Dump::start_by_position,
 };
 
 /// Alternates between 16 readers that request by GTID and 16 that request by file and position.
-pub fn by_position(arguments: &Arguments, figures: &mut Results) {
+pub(crate) fn by_position(arguments: &Arguments, figures: &mut Results) {
     println!("readers by GTID and by position");
     let backlog = backlog::source(Size::Small, arguments.backlog_bytes());
     let scratch = Scratch::new("position");
@@ -76,7 +76,7 @@ pub fn by_position(arguments: &Arguments, figures: &mut Results) {
 }
 
 /// Compares a node with its MariaDB source, for 16 readers of small transactions.
-pub fn mariadb(arguments: &Arguments, figures: &mut Results) {
+pub(crate) fn mariadb(arguments: &Arguments, figures: &mut Results) {
     println!("readers of a MariaDB stream");
     let scratch = Scratch::new("fanout-mariadb");
     let source = Server::start_version(&scratch, "source", Version::Maria11_8, &[]);
@@ -95,7 +95,7 @@ pub fn mariadb(arguments: &Arguments, figures: &mut Results) {
 }
 
 /// Measures every reader count for one transaction size.
-pub fn fanout(arguments: &Arguments, figures: &mut Results, size: Size) {
+pub(crate) fn fanout(arguments: &Arguments, figures: &mut Results, size: Size) {
     println!("readers of {} transactions", size.name());
     let backlog = backlog::source(size, arguments.backlog_bytes());
     let scratch = Scratch::new("fanout");
@@ -137,7 +137,7 @@ pub fn fanout(arguments: &Arguments, figures: &mut Results, size: Size) {
 }
 
 /// Measures 16 readers over TLS for one transaction size.
-pub fn encrypted(arguments: &Arguments, figures: &mut Results, size: Size) {
+pub(crate) fn encrypted(arguments: &Arguments, figures: &mut Results, size: Size) {
     println!("readers of {} transactions over TLS", size.name());
     let backlog = backlog::source(size, arguments.backlog_bytes());
     let scratch = Scratch::new("fanout-tls");
@@ -156,7 +156,7 @@ pub fn encrypted(arguments: &Arguments, figures: &mut Results, size: Size) {
 }
 
 /// The result of one run.
-pub struct Reading {
+pub(crate) struct Reading {
     bytes: u64,
     took: Duration,
     /// Bytes that the server wrote to its sockets. This exceeds the bytes read, because each reader
@@ -170,12 +170,12 @@ pub struct Reading {
 
 impl Reading {
     /// Returns the combined throughput of all readers, in MB/s.
-    pub fn mbs(&self) -> f64 {
+    pub(crate) fn mbs(&self) -> f64 {
         rate(self.bytes, self.took)
     }
 
     /// Records the results with `name` as their prefix.
-    pub fn add(&self, figures: &mut Results, name: &str) {
+    pub(crate) fn add(&self, figures: &mut Results, name: &str) {
         figures.add(&format!("{name}_mbs"), "MB/s", self.mbs());
         for (of, bytes, cpu) in [
             ("", self.sent, self.cpu),
@@ -188,7 +188,7 @@ impl Reading {
 }
 
 /// Measures readers of a node that all start together from the first transaction.
-pub fn read_node(
+pub(crate) fn read_node(
     backlog: &Backlog,
     port: u16,
     node: &Process,
@@ -212,14 +212,19 @@ fn read(
 }
 
 /// Measures 16 readers alongside 16 that are connected but never read.
-pub fn beside_stalled(backlog: &Backlog, port: u16, node: &Process, way: ConnectMode) -> Reading {
+pub(crate) fn beside_stalled(
+    backlog: &Backlog,
+    port: u16,
+    node: &Process,
+    way: ConnectMode,
+) -> Reading {
     let stalled = (0..STALLED).map(|n| (way.start)(port, STALLED_ID + n, ""));
     let _stalled: Vec<Dump> = stalled.collect();
     read_node(backlog, port, node, 16, way)
 }
 
 /// Measures 16 readers, each at a different position in the log.
-pub fn spread(
+pub(crate) fn spread(
     backlog: &Backlog,
     port: u16,
     server: &Process,
@@ -258,7 +263,7 @@ fn tail(backlog: &Backlog) -> Reading {
 }
 
 /// Reads `each` transactions from each dump. All dumps must be from the server at `port`.
-pub fn take(
+pub(crate) fn take(
     dumps: Vec<Dump>,
     backlog: &Backlog,
     each: u64,

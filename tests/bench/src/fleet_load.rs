@@ -28,7 +28,7 @@ const ROUND: Duration = Duration::from_millis(200);
 /// A further stream is created or deleted after this many rounds.
 const CHURN_ROUNDS: usize = 50;
 
-pub struct FleetLoad {
+pub(crate) struct FleetLoad {
     scripted: Vec<Arc<ScriptedSource>>,
     source: Server,
     processes: Vec<u32>,
@@ -36,7 +36,7 @@ pub struct FleetLoad {
 }
 
 impl FleetLoad {
-    pub fn start(scratch: &Scratch, cluster: &mut Cluster) -> FleetLoad {
+    pub(crate) fn start(scratch: &Scratch, cluster: &mut Cluster) -> FleetLoad {
         let nodes = cluster.nodes.iter_mut();
         let processes = nodes.map(|node| node.process().id()).collect();
         let node = &cluster.nodes[0];
@@ -75,7 +75,7 @@ impl FleetLoad {
         }
     }
 
-    pub fn run(&self, cluster: &Cluster, span: Duration, figures: &mut Results) {
+    pub(crate) fn run(&self, cluster: &Cluster, span: Duration, figures: &mut Results) {
         let start = Instant::now();
         let node = &cluster.nodes[0];
         let mut connection = self.source.connect();

@@ -13,7 +13,7 @@ use super::Arguments;
 use super::results::{Results, cpu_s_per_gb, rate};
 
 /// Measures the ingest of a backlog by one node, by three nodes and by `mysqlbinlog --raw`.
-pub fn drains(arguments: &Arguments, figures: &mut Results, size: Size) {
+pub(crate) fn drains(arguments: &Arguments, figures: &mut Results, size: Size) {
     println!("a backlog of {} transactions", size.name());
     let backlog = backlog::source(size, arguments.backlog_bytes());
     let bytes = backlog.source.binlog_bytes();
@@ -92,7 +92,7 @@ fn cpu(cluster: &mut Cluster) -> Duration {
 }
 
 /// Returns the highest peak resident memory of any node.
-pub fn resident_mib_max(cluster: &mut Cluster) -> f64 {
+pub(crate) fn resident_mib_max(cluster: &mut Cluster) -> f64 {
     let peaks = cluster
         .nodes
         .iter_mut()

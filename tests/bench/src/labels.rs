@@ -3,7 +3,7 @@
 const RULES: &str = include_str!("labels.txt");
 
 /// Returns the label of a result, or its name if no rule covers it.
-pub fn label(name: &str) -> String {
+pub(crate) fn label(name: &str) -> String {
     find(name).unwrap_or_else(|| name.to_owned())
 }
 

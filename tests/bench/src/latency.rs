@@ -23,7 +23,7 @@ use super::{Arguments, latency_baseline};
 /// Transactions per second, and the number of connections that send them.
 const LOADS: [(u64, u64); 2] = [(200, 1), (2_000, 8)];
 /// The source uses MySQL's default sync settings.
-pub const SYNCS: [&str; 2] = ["--sync-binlog=1", "--innodb-flush-log-at-trx-commit=1"];
+pub(crate) const SYNCS: [&str; 2] = ["--sync-binlog=1", "--innodb-flush-log-at-trx-commit=1"];
 /// TLS is disabled, so that the results are comparable with those of binaries that did not support
 /// it.
 const FLAGS: [&str; 3] = [SYNCS[0], SYNCS[1], "--tls-version="];
@@ -39,7 +39,7 @@ const OTHER_ID: u32 = 920_000;
 /// repeatedly serving a backlog to another reader. The first load also runs with the CPUs kept
 /// awake. Everything is then repeated with the minimal baseline program in place of the nodes.
 /// Finally, the first load runs with a network delay between the nodes.
-pub fn latency(arguments: &Arguments, figures: &mut Results) {
+pub(crate) fn latency(arguments: &Arguments, figures: &mut Results) {
     println!("from a commit's sending until a reader has it");
     let scratch = Scratch::new("latency");
     let cluster = Cluster::start(&scratch, 3);
@@ -62,7 +62,7 @@ pub fn latency(arguments: &Arguments, figures: &mut Results) {
 
 /// Starts a source with a backlog of about `bytes`, and returns it with the backlog's transaction
 /// count.
-pub fn source(scratch: &Scratch, bytes: u64) -> (Server, u64) {
+pub(crate) fn source(scratch: &Scratch, bytes: u64) -> (Server, u64) {
     let source = Server::start(scratch, "source", &FLAGS);
     source.cache_password();
     load::prepare(&source);
@@ -122,7 +122,12 @@ fn of_nodes(cluster: &Cluster, source: &Server, load: Load, backlog: u64, figure
 
 /// Measures a load read through a follower, which may also serve `backlog` transactions to another
 /// reader.
-pub fn through_nodes(cluster: &Cluster, source: &Server, load: Load, backlog: u64) -> Measured {
+pub(crate) fn through_nodes(
+    cluster: &Cluster,
+    source: &Server,
+    load: Load,
+    backlog: u64,
+) -> Measured {
     cluster.wait_executed(&source.executed());
     let follower = (cluster.leader() + 1) % cluster.nodes.len();
     let port = cluster.nodes[follower].port();
@@ -138,7 +143,7 @@ pub fn through_nodes(cluster: &Cluster, source: &Server, load: Load, backlog: u6
 
 /// Measures a load read through the baseline program, while a file of `backlog` bytes may be sent
 /// concurrently.
-pub fn of_plain(
+pub(crate) fn of_plain(
     scratch: &Scratch,
     source: &Server,
     load: Load,
@@ -186,7 +191,7 @@ impl BacklogReader {
 
 /// The workload during a measurement.
 #[derive(Clone, Copy)]
-pub struct Load {
+pub(crate) struct Load {
     round: u64,
     /// Number of transactions that each writer has already committed in this round.
     before: u64,
@@ -226,7 +231,7 @@ impl Case {
 
 impl Load {
     /// Returns the name used in results.
-    pub fn name(&self) -> String {
+    pub(crate) fn name(&self) -> String {
         let case = match self.case {
             Case::Alone => "",
             Case::Awake => "_awake",
@@ -239,7 +244,7 @@ impl Load {
 
     /// Repeats this load indefinitely, for `ms` each time. The writers keep their UUIDs, since
     /// thousands of UUIDs would slow the source down with every repetition.
-    pub fn turns(self, ms: u64) -> impl Iterator<Item = Load> {
+    pub(crate) fn turns(self, ms: u64) -> impl Iterator<Item = Load> {
         let turn = Load { ms, ..self };
         (0..).map(move |n| Load {
             before: n * turn.each(),
@@ -252,7 +257,7 @@ impl Load {
         self.rate * self.ms / 1_000 / self.writers
     }
 
-    pub fn transactions(&self) -> u64 {
+    pub(crate) fn transactions(&self) -> u64 {
         self.each() * self.writers
     }
 }
@@ -263,7 +268,7 @@ fn load_seconds(arguments: &Arguments) -> u64 {
 }
 
 /// Returns the loads of a run, each lasting `seconds` and with its own round number.
-pub fn loads(seconds: u64, round: &mut u64) -> Vec<Load> {
+pub(crate) fn loads(seconds: u64, round: &mut u64) -> Vec<Load> {
     let mut loads = Vec::new();
     for (rate, writers) in LOADS {
         let all = [Case::Alone, Case::Awake, Case::Backlog, Case::BacklogAwake];
@@ -286,7 +291,7 @@ pub fn loads(seconds: u64, round: &mut u64) -> Vec<Load> {
 }
 
 /// Returns the first of [`loads`], with a reader that connects in the given way.
-pub fn first_load(seconds: u64, round: &mut u64, way: ConnectMode) -> Load {
+pub(crate) fn first_load(seconds: u64, round: &mut u64, way: ConnectMode) -> Load {
     *round += 1;
     let (rate, writers) = LOADS[0];
     Load {
@@ -311,7 +316,7 @@ enum Reader {
 type Sent = Arc<Vec<AtomicU64>>;
 
 /// The result of a load.
-pub struct Measured {
+pub(crate) struct Measured {
     /// Sorted transaction latencies in milliseconds, for the direct reader of the source and for
     /// the other reader.
     times: [Vec<f64>; 2],
@@ -326,7 +331,7 @@ pub struct Measured {
 impl Measured {
     /// Returns the median latencies in milliseconds, for the direct reader of the source and for
     /// the other reader.
-    pub fn medians(&self) -> [f64; 2] {
+    pub(crate) fn medians(&self) -> [f64; 2] {
         self.times.each_ref().map(|times| percentile(times, 0.5))
     }
 

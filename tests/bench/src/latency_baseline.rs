@@ -47,7 +47,7 @@ type Record = [u8; RECORD_BYTES];
 
 /// Starts the three members as separate processes, replicating from a source after the GTIDs
 /// `executed`.
-pub fn start(source: u16, executed: &str, directory: &Path) -> Reader {
+pub(crate) fn start(source: u16, executed: &str, directory: &Path) -> Reader {
     let place = |name: &str, arguments: &[&str]| {
         let mut command = Command::new(current_exe().expect("this program is somewhere"));
         command.arg("--plain").arg(directory.join(name));
@@ -71,7 +71,7 @@ pub fn start(source: u16, executed: &str, directory: &Path) -> Reader {
 /// Runs one of the three members until it is killed. The arguments are `FILE PORT` for a follower,
 /// and `FILE SOURCE EXECUTED FIRST SECOND` for the leader, with the ports of the source and both
 /// followers.
-pub fn place(arguments: &[String]) {
+pub(crate) fn place(arguments: &[String]) {
     os::set_short_time_slice();
     match arguments {
         [file, port] => follow(open(Path::new(file)), port),
@@ -85,14 +85,14 @@ pub fn place(arguments: &[String]) {
 }
 
 /// The reader's end of the connection.
-pub struct Reader {
+pub(crate) struct Reader {
     stream: TcpStream,
     _places: Vec<Process>,
 }
 
 impl Reader {
     /// Calls `seen` for each transaction as it arrives, until `seen` returns true.
-    pub fn read(mut self, mut seen: impl FnMut(Gtid) -> bool) {
+    pub(crate) fn read(mut self, mut seen: impl FnMut(Gtid) -> bool) {
         loop {
             for record in records(&mut self.stream) {
                 if seen(gtid(&record)) {
@@ -104,7 +104,7 @@ impl Reader {
 }
 
 /// Writes a file of the backlog's size for [`send_backlog`].
-pub fn write_backlog(path: &Path, bytes: u64) {
+pub(crate) fn write_backlog(path: &Path, bytes: u64) {
     let mut file = File::create(path).expect("a file");
     let piece = vec![0x5a; 1 << 20];
     for _ in 0..bytes >> 20 {
@@ -114,7 +114,7 @@ pub fn write_backlog(path: &Path, bytes: u64) {
 }
 
 /// Sends a file's content to a reader as fast as possible.
-pub fn send_backlog(path: &Path) {
+pub(crate) fn send_backlog(path: &Path) {
     let mut file = File::open(path).expect("a file");
     let listener = TcpListener::bind(address("0")).expect("a port");
     let port = listener.local_addr().expect("its address").port();

@@ -14,9 +14,9 @@ use super::results::{Results, cpu_s_per_gb, percentile, rate};
 use super::{Arguments, cpu_baseline};
 
 /// Size of one write to the loopback interface.
-pub const PIECE_BYTES: usize = 64 * 1024;
+pub(crate) const PIECE_BYTES: usize = 64 * 1024;
 /// Size of one socket read by the benchmark's reader.
-pub const READ_BYTES: usize = 256 * 1024;
+pub(crate) const READ_BYTES: usize = 256 * 1024;
 /// Number of small writes to time.
 const SYNCS: u64 = 1_000;
 /// Number and spacing of paced small writes, which resemble the commits of a lightly loaded source.
@@ -26,7 +26,7 @@ const PACE: Duration = Duration::from_millis(5);
 const FILES: usize = 3;
 
 /// Measures sequential writes, small durable writes and the loopback interface.
-pub fn limits(arguments: &Arguments, figures: &mut Results) {
+pub(crate) fn limits(arguments: &Arguments, figures: &mut Results) {
     println!("plain sequential write of one file, fdatasync per MiB; fdatasync of 4 KiB; loopback");
     for _ in 0..arguments.runs() {
         let bytes = arguments.backlog_bytes();
@@ -100,7 +100,7 @@ fn short_writes(files: usize, count: u64, pace: Duration) -> Vec<f64> {
 
 /// Sends `bytes` in total over concurrent loopback connections, from writer threads to reader
 /// threads. Returns the throughput, and the CPU time of both ends per gigabyte.
-pub fn loopback(bytes: u64, connections: u64, read_bytes: usize) -> (f64, f64) {
+pub(crate) fn loopback(bytes: u64, connections: u64, read_bytes: usize) -> (f64, f64) {
     let listener = TcpListener::bind(("127.0.0.1", 0)).expect("a port");
     let port = listener.local_addr().expect("its address").port();
     let (start, cpu) = (Instant::now(), own_cpu());
@@ -128,13 +128,13 @@ fn write_pieces(mut stream: TcpStream, pieces: u64) {
 }
 
 /// Reads until the end of the stream.
-pub fn read_all(mut stream: TcpStream, read_bytes: usize) {
+pub(crate) fn read_all(mut stream: TcpStream, read_bytes: usize) {
     let mut piece = vec![0; read_bytes];
     while stream.read(&mut piece).expect("a read") > 0 {}
 }
 
 /// Returns this process's CPU time so far.
-pub fn own_cpu() -> Duration {
+pub(crate) fn own_cpu() -> Duration {
     let cpu = clock_gettime(ClockId::ProcessCPUTime);
     cpu.try_into().expect("a time that only grows")
 }

@@ -18,7 +18,7 @@ const VALUE_BYTES_QUICK: u64 = 64 << 20;
 const SERVER_ID: u32 = 930_000;
 
 /// Measures a large transaction, a transaction with a large event, and a follower that catches up.
-pub fn memory(arguments: &Arguments, figures: &mut Results) {
+pub(crate) fn memory(arguments: &Arguments, figures: &mut Results) {
     huge_transaction(figures);
     let value = match arguments.quick {
         true => VALUE_BYTES_QUICK,

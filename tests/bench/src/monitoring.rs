@@ -30,7 +30,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 const ROUNDS: usize = 10;
 const LOAD_SECONDS: u64 = 4;
 
-pub fn watched(arguments: &Arguments, figures: &mut Results) {
+pub(crate) fn watched(arguments: &Arguments, figures: &mut Results) {
     println!(
         "a node with {} connections is looked at",
         REPLICAS + OTHERS + 1

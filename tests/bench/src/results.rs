@@ -9,13 +9,13 @@ use super::targets::{Target, targets};
 
 /// The results so far, in the order in which they were first measured.
 #[derive(Debug, Default)]
-pub struct Results {
+pub(crate) struct Results {
     all: Vec<Measurement>,
 }
 
 /// The results of one measurement.
 #[derive(Debug)]
-pub struct Measurement {
+pub(crate) struct Measurement {
     name: String,
     pub unit: &'static str,
     values: Vec<f64>,
@@ -27,12 +27,12 @@ impl Measurement {
     }
 
     /// Returns the median value.
-    pub fn median(&self) -> f64 {
+    pub(crate) fn median(&self) -> f64 {
         median(self.values.iter().copied())
     }
 
     /// Returns the maximum value.
-    pub fn max(&self) -> f64 {
+    pub(crate) fn max(&self) -> f64 {
         let values = self.values.iter().copied();
         values.fold(f64::NEG_INFINITY, f64::max)
     }
@@ -40,13 +40,13 @@ impl Measurement {
 
 impl Results {
     /// Adds the result of one run, and prints it.
-    pub fn add(&mut self, name: &str, unit: &'static str, value: f64) {
+    pub(crate) fn add(&mut self, name: &str, unit: &'static str, value: f64) {
         println!("  {name}: {value:.2} {unit}");
         self.add_one_of_many(name, unit, value);
     }
 
     /// Adds a result without printing it, for series that are useful only as a summary.
-    pub fn add_one_of_many(&mut self, name: &str, unit: &'static str, value: f64) {
+    pub(crate) fn add_one_of_many(&mut self, name: &str, unit: &'static str, value: f64) {
         match self.all.iter_mut().find(|figure| figure.name == name) {
             Some(figure) => figure.values.push(value),
             None => self.all.push(Measurement {
@@ -58,17 +58,17 @@ impl Results {
     }
 
     /// Returns the result with this name, if it was measured.
-    pub fn find(&self, name: &str) -> Option<&Measurement> {
+    pub(crate) fn find(&self, name: &str) -> Option<&Measurement> {
         self.all.iter().find(|figure| figure.name == name)
     }
 
     /// Whether any result's name contains `part`.
-    pub fn has(&self, part: &str) -> bool {
+    pub(crate) fn has(&self, part: &str) -> bool {
         self.all.iter().any(|figure| figure.name.contains(part))
     }
 
     /// Prints the results and the targets.
-    pub fn print(&self) {
+    pub(crate) fn print(&self) {
         let head = ["", "min", "median", "max"];
         println!(
             "\n{:40} {:>9} {:>9} {:>9}  runs",
@@ -91,7 +91,7 @@ impl Results {
     }
 
     /// Prints how the results of one binary differ from those of another in the same rounds.
-    pub fn print_pairs(&self, ours: &str, theirs: &str) {
+    pub(crate) fn print_pairs(&self, ours: &str, theirs: &str) {
         println!("\nagainst {theirs}mean difference of pairs, and its standard error");
         for figure in &self.all {
             let Some(name) = figure.name.strip_prefix(ours) else {
@@ -104,13 +104,13 @@ impl Results {
     }
 
     /// Returns the paired difference and its standard error for one result, in percent.
-    pub fn difference(&self, ours: &str, theirs: &str, name: &str) -> Option<(f64, f64)> {
+    pub(crate) fn difference(&self, ours: &str, theirs: &str, name: &str) -> Option<(f64, f64)> {
         let [ours, theirs] = [ours, theirs].map(|of| self.find(&format!("{of}{name}")));
         Some(difference(&ours?.values, &theirs?.values))
     }
 
     /// Formats the results as JSON, one per line.
-    pub fn json(&self) -> String {
+    pub(crate) fn json(&self) -> String {
         let line = |figure: &Measurement| {
             format!(
                 "{{\"name\": \"{}\", \"unit\": \"{}\", \"min\": {:.3}, \"median\": {:.3}, \
@@ -127,7 +127,7 @@ impl Results {
     }
 
     /// Formats the results as Markdown tables for the documentation.
-    pub fn lap(&self, title: &str) -> String {
+    pub(crate) fn lap(&self, title: &str) -> String {
         let mut out = format!(
             "\n## {title}\n\n| figure | unit | min | median | max | runs |\n|---|---|---|---|---|---|\n"
         );
@@ -168,16 +168,16 @@ fn bound(target: &Target) -> String {
 }
 
 /// Returns megabytes (10^6) per second.
-pub fn rate(bytes: u64, took: Duration) -> f64 {
+pub(crate) fn rate(bytes: u64, took: Duration) -> f64 {
     bytes as f64 / 1e6 / took.as_secs_f64()
 }
 
 /// Returns CPU seconds per gigabyte (10^9).
-pub fn cpu_s_per_gb(bytes: u64, cpu: Duration) -> f64 {
+pub(crate) fn cpu_s_per_gb(bytes: u64, cpu: Duration) -> f64 {
     cpu.as_secs_f64() / (bytes as f64 / 1e9)
 }
 
 /// Returns the value at this quantile.
-pub fn percentile(sorted: &[f64], share: f64) -> f64 {
+pub(crate) fn percentile(sorted: &[f64], share: f64) -> f64 {
     sorted[((sorted.len() - 1) as f64 * share) as usize]
 }

@@ -16,7 +16,7 @@ const ROUND_TRIP: Duration = Duration::from_millis(60);
 const COLUMNS: &str =
     "id BIGINT PRIMARY KEY, name VARCHAR(80), price DECIMAL(9, 2), at DATETIME, KEY (name)";
 
-pub fn read(arguments: &Arguments, figures: &mut Results) {
+pub(crate) fn read(arguments: &Arguments, figures: &mut Results) {
     let tables = if arguments.quick { 300 } else { 5_000 };
     let scratch = Scratch::new("schema");
     let source =

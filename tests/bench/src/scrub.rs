@@ -141,7 +141,7 @@ fn is_wanted(arguments: &Arguments, name: &str) -> bool {
 }
 
 /// Measures three nodes that ingest binlog.
-pub fn writes(arguments: &Arguments, figures: &mut Results) {
+pub(crate) fn writes(arguments: &Arguments, figures: &mut Results) {
     println!("commits and drains, with the scrub and without");
     small_writes(arguments, figures);
     large_drains(arguments, figures);
@@ -199,7 +199,7 @@ fn large_drains(arguments: &Arguments, figures: &mut Results) {
 }
 
 /// Measures one node that serves a backlog.
-pub fn reads(arguments: &Arguments, figures: &mut Results, size: Size) {
+pub(crate) fn reads(arguments: &Arguments, figures: &mut Results, size: Size) {
     let name = size.name();
     println!("readers of {name} transactions, with the scrub and without");
     let backlog = backlog::source(size, arguments.backlog_bytes());

@@ -11,7 +11,7 @@ use super::Arguments;
 use super::results::Results;
 
 /// Measures 1,000-step schedules per CPU second, with three nodes and all oracles.
-pub fn simulator(arguments: &Arguments, figures: &mut Results) {
+pub(crate) fn simulator(arguments: &Arguments, figures: &mut Results) {
     println!("the simulator on one thread");
     let seeds = if arguments.quick { 50 } else { 500 };
     for _ in 0..arguments.runs() {

@@ -28,7 +28,7 @@ const VARIANTS: [(&str, &str, u64); 5] = [
 ];
 const PROBE: &str = "INSERT INTO probe.t VALUES ()";
 
-pub fn run(arguments: &Arguments, figures: &mut Results) {
+pub(crate) fn run(arguments: &Arguments, figures: &mut Results) {
     let mut stage = start("sink");
     let port = ports::free();
     let proxy = Proxy::start(port);

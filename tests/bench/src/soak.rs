@@ -50,7 +50,7 @@ const ELECTION_LOG_DELAY: Duration = Duration::from_secs(2);
 const LOG_LINES_MAX: usize = 40;
 
 /// Runs the load, for an hour by default.
-pub fn hour(arguments: &Arguments, figures: &mut Results) {
+pub(crate) fn hour(arguments: &Arguments, figures: &mut Results) {
     let minutes = arguments.minutes();
     println!("three nodes under full load for {minutes} minutes");
     let scratch = Scratch::new("hour");

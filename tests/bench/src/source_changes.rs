@@ -21,7 +21,7 @@ const LAYOUT: Layout = Layout {
 };
 
 /// Switches back and forth between two servers while clients write through HAProxy.
-pub fn switchover(arguments: &Arguments, figures: &mut Results) {
+pub(crate) fn switchover(arguments: &Arguments, figures: &mut Results) {
     println!("switchovers with semi-sync on, under load through HAProxy");
     let set = ReplicaSet::start("bench-switchover", LAYOUT);
     let haproxy = HaProxy::start(&set);
@@ -48,7 +48,7 @@ pub fn switchover(arguments: &Arguments, figures: &mut Results) {
 }
 
 /// Kills the source under load, with fresh servers and nodes each time.
-pub fn failover(arguments: &Arguments, figures: &mut Results) {
+pub(crate) fn failover(arguments: &Arguments, figures: &mut Results) {
     println!("kill -9 of the source, with semi-sync on and under load");
     for _ in 0..if arguments.quick { 1 } else { ROUNDS } {
         let mut set = ReplicaSet::start("bench-succession", LAYOUT);

@@ -21,7 +21,7 @@ const STREAMS: usize = 200;
 const BACKLOGS: usize = 8;
 const IDLE: Duration = Duration::from_secs(10);
 
-pub fn many(arguments: &Arguments, figures: &mut Results) {
+pub(crate) fn many(arguments: &Arguments, figures: &mut Results) {
     println!("{STREAMS} streams on three nodes");
     let scratch = Scratch::new("bench-streams");
     let mut cluster = Cluster::start(&scratch, 3);
@@ -85,7 +85,7 @@ fn commit_all(sources: &[Arc<ScriptedSource>]) {
 }
 
 /// Measures eight backlogs alone, and then beside the commits of a quiet stream.
-pub fn backlogs(arguments: &Arguments, figures: &mut Results) {
+pub(crate) fn backlogs(arguments: &Arguments, figures: &mut Results) {
     println!("a quiet stream beside {BACKLOGS} backlogs");
     for _ in 0..arguments.runs() {
         for VersionCluster {
@@ -102,7 +102,7 @@ pub fn backlogs(arguments: &Arguments, figures: &mut Results) {
 }
 
 /// Measures how evenly the threads of a node share the ingest of eight backlogs.
-pub fn threads(arguments: &Arguments, figures: &mut Results) {
+pub(crate) fn threads(arguments: &Arguments, figures: &mut Results) {
     println!("{BACKLOGS} backlogs on four threads");
     let scratch = Scratch::new("bench-threads");
     let mut cluster = Cluster::prepare(&scratch, 3, false);

@@ -4,7 +4,7 @@ use super::labels::label;
 use super::results::{Measurement, Results};
 
 /// A performance target and the measured value.
-pub struct Target {
+pub(crate) struct Target {
     pub name: String,
     /// The measured value.
     pub is: f64,
@@ -16,7 +16,7 @@ pub struct Target {
 
 impl Target {
     /// Whether the target is met.
-    pub fn met(&self) -> bool {
+    pub(crate) fn met(&self) -> bool {
         match self.at_least {
             true => self.is >= self.wanted,
             false => self.is <= self.wanted,
@@ -31,7 +31,7 @@ struct Measured<'a> {
 }
 
 /// Returns all targets whose results were measured.
-pub fn targets(figures: &Results) -> Vec<Target> {
+pub(crate) fn targets(figures: &Results) -> Vec<Target> {
     let mut all = Measured {
         figures,
         targets: Vec::new(),

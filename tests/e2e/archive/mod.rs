@@ -70,7 +70,7 @@ fn text(path: &Path) -> &str {
 }
 
 /// Returns the configuration section for an archive in a directory.
-pub fn in_directory(directory: &Path) -> String {
+pub(crate) fn in_directory(directory: &Path) -> String {
     format!("url = \"{}\"\n", directory.display())
 }
 

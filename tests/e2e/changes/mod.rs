@@ -7,7 +7,7 @@ mod maxwell;
 mod readers;
 mod schema;
 mod snapshots;
-pub mod types;
+pub(crate) mod types;
 mod values;
 
 use std::collections::BTreeMap;

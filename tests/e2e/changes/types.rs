@@ -194,7 +194,7 @@ const FRAGILE: &[(&str, &[&str])] = &[
 ];
 
 /// Returns each type that a version has, with three values.
-pub fn all_types(version: Version) -> Vec<(&'static str, &'static [&'static str])> {
+pub(crate) fn all_types(version: Version) -> Vec<(&'static str, &'static [&'static str])> {
     let others = OTHERS.iter().map(|(kind, _, values)| (*kind, *values));
     let exists = |(kind, _): &(&str, _)| match *kind {
         "VECTOR(2)" => version >= Version::V9_6,
@@ -250,14 +250,14 @@ fn assert_same_value(name: &str, line: &Value, server: Option<&str>) {
 }
 
 /// Source flags that [`fill`] requires.
-pub const FLAGS: &[&str] = &[
+pub(crate) const FLAGS: &[&str] = &[
     "--binlog-row-metadata=FULL",
     "--sql-mode=",
     "--default-time-zone=+00:00",
 ];
 
 /// Creates `types_.t` with three rows.
-pub fn fill(source: &Server) {
+pub(crate) fn fill(source: &Server) {
     let types = COLUMNS.iter().map(|(kind, _)| *kind);
     let types = types.chain(OTHERS.iter().map(|(kind, ..)| *kind));
     let columns = types

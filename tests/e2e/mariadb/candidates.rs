@@ -13,7 +13,7 @@ use super::assert_replicates;
 
 const INSERT: &str = "INSERT INTO shop.writes (client, attempt) VALUES (1, 0)";
 
-pub fn settings_and_local_writes_are_found(version: Version) {
+pub(crate) fn settings_and_local_writes_are_found(version: Version) {
     let layout = Layout {
         versions: Versions::all(version),
         ..Layout::PAIR
@@ -72,7 +72,7 @@ pub fn settings_and_local_writes_are_found(version: Version) {
     assert_refused(&format!("every replica: {errant}"));
 }
 
-pub fn trimmed_source_is_attached_and_outlives_its_node(version: Version) {
+pub(crate) fn trimmed_source_is_attached_and_outlives_its_node(version: Version) {
     let mut set = fail_over_with_a_waiting_commit("mariadb-trimmed", version);
     set.servers[0].set_flags(&[
         "--read-only",
@@ -88,7 +88,7 @@ pub fn trimmed_source_is_attached_and_outlives_its_node(version: Version) {
     assert_replicates(&set.servers[1], &set.servers[0]);
 }
 
-pub fn trimmed_source_that_skips_its_transactions_is_blocked(version: Version) {
+pub(crate) fn trimmed_source_that_skips_its_transactions_is_blocked(version: Version) {
     let mut set = fail_over_with_a_waiting_commit("mariadb-skipped", version);
     set.servers[0].set_flags(&["--read-only", "--init-rpl-role=SLAVE"]);
     set.servers[0].resume();

@@ -13,7 +13,7 @@ use crate::undo::undo;
 
 const UUID: &str = "123e4567-e89b-12d3-a456-426655440000";
 
-pub fn snapshot_sink_and_undo_are_exact(version: Version) {
+pub(crate) fn snapshot_sink_and_undo_are_exact(version: Version) {
     let stage = Stage::start("mariadb-changes", 1, Versions::all(version), &[]);
     let (source, node) = (&stage.source, stage.node());
     let changes = |options: &str| {

@@ -13,7 +13,7 @@ use mysql::{Conn, Row};
 
 use super::assert_replicates;
 
-pub fn libraries_get_the_events_of_the_source(version: Version) {
+pub(crate) fn libraries_get_the_events_of_the_source(version: Version) {
     let stage = Stage::start("mariadb-libraries", 1, Versions::all(version), &[]);
     stage.run(&[
         "FLUSH BINARY LOGS",
@@ -98,7 +98,7 @@ fn certificate_is_verified_by_the_password() {
     );
 }
 
-pub fn replication_statements_are_answered(version: Version) {
+pub(crate) fn replication_statements_are_answered(version: Version) {
     let stage = Stage::start("mariadb-statements", 1, Versions::all(version), &[]);
     add_account(&stage, "dba");
     let mut node = Conn::new(login(stage.node().port(), "dba")).expect("a login");

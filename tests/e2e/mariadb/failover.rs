@@ -9,7 +9,7 @@ use kingbus_harness::wait;
 
 use super::assert_replicates;
 
-pub fn switchover_and_failover_lose_nothing(version: Version) {
+pub(crate) fn switchover_and_failover_lose_nothing(version: Version) {
     let layout = Layout {
         nodes: 3,
         servers: 3,

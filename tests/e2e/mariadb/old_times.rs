@@ -12,7 +12,7 @@ const ROWS: &str = "(1, '9999-12-31 23:59:59.999999', '2038-01-19 03:14:07.99999
     (2, '2020-01-02 03:04:05.678901', '2020-01-02 03:04:05.012345', '-838:59:59.999999'), \
     (3, 0, 0, '-00:00:00.123456')";
 
-pub fn values_are_exact_or_unreadable(version: Version) {
+pub(crate) fn values_are_exact_or_unreadable(version: Version) {
     let flags = [
         "--mysql56-temporal-format=OFF",
         "--default-time-zone=+00:00",

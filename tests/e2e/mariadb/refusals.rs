@@ -24,7 +24,7 @@ fn assert_refused((text, is_done): (String, bool), reason: &str) {
     assert!(!is_done && text.contains(reason), "{text}");
 }
 
-pub fn histories_never_merge(version: Version) {
+pub(crate) fn histories_never_merge(version: Version) {
     let stage = Stage::start("mariadb-histories", 1, Versions::all(version), &[]);
     let (source, node) = (&stage.source, stage.node());
     let other = Server::start_version(&stage.scratch, "other", version, &[]);
@@ -92,7 +92,7 @@ pub fn histories_never_merge(version: Version) {
     assert_eq!(node.text("/executed"), stored);
 }
 
-pub fn flavors_stay_apart(version: Version) {
+pub(crate) fn flavors_stay_apart(version: Version) {
     let stage = Stage::start("mariadb-flavors", 1, Versions::all(Version::V8_4), &[]);
     let (mysql, node, port) = (&stage.source, stage.node(), ports::free());
     let [mariadb, replica] = ["mariadb", "replica"]

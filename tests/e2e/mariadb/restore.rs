@@ -15,7 +15,7 @@ use crate::restore::{add_account, assert_fails, by_hand, load_backup, restore};
 
 const INSERT: &str = "INSERT INTO shop.t (n) VALUES (RAND())";
 
-pub fn archive_restores_a_backup(version: Version) {
+pub(crate) fn archive_restores_a_backup(version: Version) {
     let scratch = Scratch::new("mariadb-restore");
     let [source, server] =
         ["source", "restored"].map(|name| Server::start_version(&scratch, name, version, &[]));
@@ -128,7 +128,7 @@ pub fn archive_restores_a_backup(version: Version) {
     assert_replicates(&source, &server);
 }
 
-pub fn server_without_a_binlog_is_restored(version: Version) {
+pub(crate) fn server_without_a_binlog_is_restored(version: Version) {
     let scratch = Scratch::new("mariadb-default-restore");
     let source = Server::start_version(&scratch, "source", version, &[]);
     let defaults = [

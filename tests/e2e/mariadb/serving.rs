@@ -32,7 +32,7 @@ const SESSIONS: [&str; 9] = [
     "SET binlog_alter_two_phase = ON; ALTER TABLE d.t ADD b INT; CREATE SEQUENCE d.s; DO NEXTVAL(d.s); +",
 ];
 
-pub fn dumps_equal_the_source(version: Version) {
+pub(crate) fn dumps_equal_the_source(version: Version) {
     let stage = Stage::start("mariadb-dumps", 1, Versions::all(version), &[]);
     let (source, node) = (&stage.source, stage.node());
     let replica = Server::start_version(&stage.scratch, "replica", version, &[]);
@@ -129,7 +129,7 @@ pub fn dumps_equal_the_source(version: Version) {
     assert_replicates(source, &replica);
 }
 
-pub fn killed_leader_loses_nothing(version: Version) {
+pub(crate) fn killed_leader_loses_nothing(version: Version) {
     let mut stage = Stage::start("mariadb-leader", 3, Versions::all(version), &[]);
     let Stage {
         cluster,

@@ -118,7 +118,7 @@ fn slow_every_corruption_in_every_structure_is_repaired_under_load() {
 
 /// Waits until a complete scrub pass has run and no corruption remains. The node must keep its vote
 /// throughout.
-pub fn wait_clean(node: &Node) {
+pub(crate) fn wait_clean(node: &Node) {
     let passes = number(node, "/disk/scrub/passes");
     wait::until("all is read and repaired", || {
         let status = node.status()?;
@@ -132,7 +132,7 @@ pub fn wait_clean(node: &Node) {
 }
 
 /// Returns the records of a segment, up to the first that is corrupt or breaks the checksum chain.
-pub fn records(bytes: &[u8]) -> Vec<RecordHeader> {
+pub(crate) fn records(bytes: &[u8]) -> Vec<RecordHeader> {
     let (mut all, mut before, mut at) = (Vec::new(), 0, SEGMENT_HEADER_LEN as usize);
     while let Some(header) = bytes.get(at..).and_then(RecordHeader::parse)
         && bytes[before + 60..][..4] == header.previous.to_le_bytes()
@@ -144,7 +144,7 @@ pub fn records(bytes: &[u8]) -> Vec<RecordHeader> {
     all
 }
 
-pub fn body<'a>(bytes: &'a [u8], header: &RecordHeader) -> &'a [u8] {
+pub(crate) fn body<'a>(bytes: &'a [u8], header: &RecordHeader) -> &'a [u8] {
     let from = (header.offset + RECORD_HEADER_LEN) as usize;
     bytes
         .get(from..from + header.len as usize)

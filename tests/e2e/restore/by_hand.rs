@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::{Stage, assert_fails, insert, run, state};
 
 /// Runs statements until one fails.
-pub fn execute(server: &Server, script: &str) -> Result<String, String> {
+pub(crate) fn execute(server: &Server, script: &str) -> Result<String, String> {
     let lines = script.lines().filter(|line| !line.starts_with("--"));
     let code = lines.collect::<Vec<_>>().join("\n");
     let mut session = server.connect();

@@ -1,7 +1,7 @@
 //! Tests point-in-time recovery against real servers.
 
 mod bounds;
-pub mod by_hand;
+pub(crate) mod by_hand;
 mod drill;
 
 use std::fs;
@@ -81,7 +81,7 @@ fn state(server: &Server) -> (Vec<(u64, f64)>, String) {
 }
 
 /// Copies the database `shop` to a server, and prepares that for [`restore`].
-pub fn load_backup(source: &Server, server: &Server) {
+pub(crate) fn load_backup(source: &Server, server: &Server) {
     let backup = server.directory().join("backup.sql");
     source.back_up(&backup);
     let dump = fs::read_to_string(&backup).expect("a backup");
@@ -90,7 +90,7 @@ pub fn load_backup(source: &Server, server: &Server) {
     add_account(server);
 }
 
-pub fn add_account(server: &Server) {
+pub(crate) fn add_account(server: &Server) {
     let create = format!("CREATE USER dba IDENTIFIED BY '{REPL}'");
     server.run(&["SET sql_log_bin = 0", &create, "GRANT ALL ON *.* TO dba"]);
 }
@@ -122,7 +122,7 @@ fn restore_command(server: &Server, more: &[&str]) -> Vec<String> {
 }
 
 /// Runs `kingbus restore`, and returns its output as an error unless it succeeds.
-pub fn restore(node: &Node, server: &Server, more: &[&str]) -> Result<String, String> {
+pub(crate) fn restore(node: &Node, server: &Server, more: &[&str]) -> Result<String, String> {
     let command = restore_command(server, more);
     run(
         node,
@@ -138,7 +138,7 @@ fn run(node: &Node, arguments: &[&str]) -> Result<String, String> {
 }
 
 #[track_caller]
-pub fn assert_fails(result: Result<String, String>, parts: &[&str]) {
+pub(crate) fn assert_fails(result: Result<String, String>, parts: &[&str]) {
     let text = result.expect_err("it fails");
     assert!(
         parts.iter().all(|part| text.contains(part)),

@@ -22,7 +22,7 @@ fn older_gap_is_never_skipped_silently_on_5_7() {
     gap_is_never_skipped_silently(Version::V5_7);
 }
 
-pub fn gap_is_never_skipped_silently(version: Version) {
+pub(crate) fn gap_is_never_skipped_silently(version: Version) {
     let scratch = Scratch::new("gaps");
     let versions = Versions::all(version);
     let source = versions.start_source(&scratch, &[]);

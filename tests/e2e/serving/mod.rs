@@ -7,7 +7,7 @@ mod clients;
 mod compression;
 mod encrypted;
 mod file_position;
-pub mod gaps;
+pub(crate) mod gaps;
 mod mysql_tools;
 mod readers;
 mod semi_sync;

@@ -16,7 +16,7 @@ use kingbus_harness::mysqld::Version;
 use kingbus_harness::wait;
 use serde_json::Value;
 
-pub fn words(line: &str) -> Vec<&str> {
+pub(crate) fn words(line: &str) -> Vec<&str> {
     line.split_whitespace().collect()
 }
 
@@ -37,7 +37,7 @@ fn wait_delivered(node: &Node, name: &str) {
 }
 
 /// Compacts the topics, as Kafka does.
-pub fn compacted(records: &[Value]) -> Copy {
+pub(crate) fn compacted(records: &[Value]) -> Copy {
     let mut copy = Copy::default();
     for record in records.iter().filter(|record| record["value"]["op"] != "d") {
         let topic = record["topic"].as_str().expect("a topic");

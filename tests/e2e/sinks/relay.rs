@@ -8,7 +8,7 @@ use std::thread;
 use kingbus_harness::wait;
 
 #[derive(Clone, Copy)]
-pub enum Trap {
+pub(crate) enum Trap {
     /// A produce request with this text. Its sender keeps waiting.
     Produce(&'static str),
     /// A produce request for this topic. The broker gets it with an unknown topic, and then the next
@@ -22,14 +22,14 @@ pub enum Trap {
 
 type Armed = Mutex<Option<(Trap, mpsc::Sender<Vec<u8>>)>>;
 
-pub struct Relay {
+pub(crate) struct Relay {
     pub port: u16,
     broker: u16,
     armed: Arc<Armed>,
 }
 
 impl Relay {
-    pub fn start(broker: u16) -> Relay {
+    pub(crate) fn start(broker: u16) -> Relay {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let port = listener.local_addr().expect("an address").port();
         let armed = Arc::<Armed>::default();
@@ -48,7 +48,7 @@ impl Relay {
     }
 
     /// Returns the first such request after `cause`, which the broker has not received.
-    pub fn catch(&self, trap: Trap, cause: impl FnOnce()) -> Vec<u8> {
+    pub(crate) fn catch(&self, trap: Trap, cause: impl FnOnce()) -> Vec<u8> {
         let (sender, caught) = mpsc::channel();
         *self.armed.lock().expect("no panic") = Some((trap, sender));
         cause();
@@ -56,7 +56,7 @@ impl Relay {
     }
 
     /// Returns once the broker has answered it.
-    pub fn deliver(&self, request: &[u8]) {
+    pub(crate) fn deliver(&self, request: &[u8]) {
         let mut broker = TcpStream::connect(("127.0.0.1", self.broker)).expect("a connection");
         broker.write_all(request).expect("sent");
         read_frame(&broker).expect("a response");

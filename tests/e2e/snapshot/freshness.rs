@@ -85,7 +85,7 @@ fn older_statements_wait_for_a_replica_on_5_7() {
     statements_wait_for_a_replica(Version::V5_7);
 }
 
-pub fn statements_wait_for_a_replica(version: Version) {
+pub(crate) fn statements_wait_for_a_replica(version: Version) {
     let test = Lagging::start(version, 3);
     let committed = "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED";
     for before in [

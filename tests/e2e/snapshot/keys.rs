@@ -18,7 +18,7 @@ fn any_table_is_read_on_8_4() {
     any_table_is_read(Version::V8_4);
 }
 
-pub fn any_table_is_read(version: Version) {
+pub(crate) fn any_table_is_read(version: Version) {
     let stage = Stage::start("snapshot-keys", 1, Versions::all(version), &["--sql-mode="]);
     stage.run(&[
         "CREATE DATABASE k",

@@ -1,8 +1,8 @@
 //! Tests snapshots against real servers.
 
-pub mod freshness;
-pub mod keys;
-pub mod passthrough;
+pub(crate) mod freshness;
+pub(crate) mod keys;
+pub(crate) mod passthrough;
 mod tools;
 mod values;
 
@@ -33,7 +33,7 @@ fn slow_older_copy_survives_kills_and_a_failover_on_5_7() {
 }
 
 /// Starts three nodes, a source with the tables and a candidate. The query server follows the source.
-pub fn replica_set(name: &str, version: Version) -> ReplicaSet {
+pub(crate) fn replica_set(name: &str, version: Version) -> ReplicaSet {
     let set = ReplicaSet::start(
         name,
         Layout {
@@ -48,14 +48,14 @@ pub fn replica_set(name: &str, version: Version) -> ReplicaSet {
     set
 }
 
-pub fn fail_over(set: &mut ReplicaSet) {
+pub(crate) fn fail_over(set: &mut ReplicaSet) {
     set.wait_ready(1);
     set.source(&["failover", "--after", "2s", "--promote"]);
     set.servers[0].kill();
     set.wait_source(1);
 }
 
-pub fn restart(set: &mut ReplicaSet, node: usize) {
+pub(crate) fn restart(set: &mut ReplicaSet, node: usize) {
     set.cluster.nodes[node].kill();
     set.cluster.leader_other_than(node);
     set.cluster.nodes[node].start();

@@ -31,7 +31,7 @@ pub(super) fn add_account(node: &Node) {
 }
 
 /// Reduces the query server's account to the privileges in the manual.
-pub fn grant_by_database(stage: &Stage, database: &str) {
+pub(crate) fn grant_by_database(stage: &Stage, database: &str) {
     stage.run(&[
         "REVOKE SELECT, LOCK TABLES, TRIGGER ON *.* FROM reader",
         &format!("GRANT SELECT, LOCK TABLES, SHOW VIEW ON {database}.* TO reader"),
@@ -39,7 +39,7 @@ pub fn grant_by_database(stage: &Stage, database: &str) {
 }
 
 /// Checks that mysqldump works, and that no statement changes the binlog or shows a password.
-pub fn assert_harmless(node: &Node, server: &Server, database: &str) {
+pub(crate) fn assert_harmless(node: &Node, server: &Server, database: &str) {
     let before = (server.binlog_end(), server.executed());
     let mut sql = Conn::new(login(node.port(), READER).db_name(Some(database))).expect("a login");
     for allowed in [

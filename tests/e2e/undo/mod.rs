@@ -21,7 +21,7 @@ use kingbus_harness::proxy::Proxy;
 const COMMIT: &str = "\x07\0\0\0\x03COMMIT";
 
 /// Runs the printed SQL on the source, and returns the client's output.
-pub fn undo(stage: &Stage, arguments: &[&str]) -> String {
+pub(crate) fn undo(stage: &Stage, arguments: &[&str]) -> String {
     undo_as(stage, "root", arguments)
 }
 
@@ -55,7 +55,7 @@ fn run_script(server: &Server, user: &str, script: &str) -> String {
 }
 
 /// Runs `--apply` in the test's directory. Returns its output, and whether it has succeeded.
-pub fn apply(stage: &Stage, port: u16, arguments: &[&str]) -> (String, bool) {
+pub(crate) fn apply(stage: &Stage, port: u16, arguments: &[&str]) -> (String, bool) {
     let output = Command::new(binaries::kingbus())
         .args([
             "undo",

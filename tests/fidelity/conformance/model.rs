@@ -19,7 +19,7 @@ const LONG_WRITE_MS: u64 = 600_000;
 /// `CR_CONN_HOST_ERROR`.
 const CANNOT_CONNECT: u16 = 2003;
 
-pub struct Model {
+pub(crate) struct Model {
     pub server: Server,
     /// The replies that did not have to wait.
     replies: BTreeMap<u64, Reply>,
@@ -27,7 +27,7 @@ pub struct Model {
 
 impl Model {
     /// `tls_version` depends on the build of the real server.
-    pub fn start(version: Version, tls_version: &str) -> Model {
+    pub(crate) fn start(version: Version, tls_version: &str) -> Model {
         let series = match version {
             Version::Maria10_11 | Version::Maria11_8 => server::Version::MariaDb,
             Version::V5_7 => server::Version::V5_7,

@@ -20,7 +20,7 @@ use super::view::{self, View};
 const NO_SESSION: u64 = 1_000_000;
 
 /// A real server or the model. A connection is identified by its session ID.
-pub trait Subject {
+pub(crate) trait Subject {
     /// Logs in, or returns the error code.
     fn connect(&mut self, user: &str) -> Result<u64, u16>;
     fn send(&mut self, session: u64, sql: &str);
@@ -34,7 +34,7 @@ pub trait Subject {
     fn shut_down(&mut self, session: u64) -> bool;
 }
 
-pub enum Response {
+pub(crate) enum Response {
     Reply(Reply),
     None,
     Closed,
@@ -49,7 +49,7 @@ enum State {
     Closed,
 }
 
-pub struct Player<S> {
+pub(crate) struct Player<S> {
     pub subject: S,
     version: Version,
     store: StoreAccount,
@@ -63,7 +63,7 @@ pub struct Player<S> {
 }
 
 impl<S: Subject> Player<S> {
-    pub fn new(subject: S, version: Version, store: StoreAccount) -> Player<S> {
+    pub(crate) fn new(subject: S, version: Version, store: StoreAccount) -> Player<S> {
         let mut player = Player {
             subject,
             version,
@@ -82,7 +82,7 @@ impl<S: Subject> Player<S> {
     }
 
     /// Returns whether a clean shutdown acknowledges a commit that waits for semi-sync.
-    pub fn shutdown_acknowledges(mut self) -> bool {
+    pub(crate) fn shutdown_acknowledges(mut self) -> bool {
         let settings = SemiSyncSettings {
             timeout_ms: FOREVER_MS,
             after_commit: false,
@@ -98,7 +98,7 @@ impl<S: Subject> Player<S> {
     }
 
     /// Executes a step, and returns its immediate results. A statement may take `patience`.
-    pub fn take(&mut self, step: &Step, patience: Duration) -> View {
+    pub(crate) fn take(&mut self, step: &Step, patience: Duration) -> View {
         let mut view = View::new();
         let (boot, dialect) = (self.seen.boot, self.seen.dialect());
         let change = |actions: &[Action]| Change {
@@ -167,7 +167,7 @@ impl<S: Subject> Player<S> {
     }
 
     /// Returns the state of the server and of the clients.
-    pub fn observe(&mut self, patience: Duration) -> View {
+    pub(crate) fn observe(&mut self, patience: Duration) -> View {
         let mut view = View::new();
         if let Some(seen) = self.visit(None, None, patience, &mut view) {
             if !self.boots.contains(&seen.boot) {

@@ -38,7 +38,7 @@ const FLAGS_MARIADB: &[&str] = &[SEMI_SYNC, "--server-id=1"];
 
 const CLOSE_GATE: &str = "DO GET_LOCK('gate', 60)";
 
-pub struct Real {
+pub(crate) struct Real {
     connections: BTreeMap<u64, Connection>,
     /// Holds the user-level lock for which a long write waits.
     gate: Conn,
@@ -58,7 +58,7 @@ struct Connection {
 }
 
 impl Real {
-    pub fn start(version: Version) -> Real {
+    pub(crate) fn start(version: Version) -> Real {
         let scratch = Scratch::new(&format!("conformance-{version}"));
         let flags = if version == Version::V5_7 {
             FLAGS_5_7
@@ -111,7 +111,7 @@ impl Real {
         }
     }
 
-    pub fn store_account(&self) -> StoreAccount {
+    pub(crate) fn store_account(&self) -> StoreAccount {
         let address = self
             .source
             .local_addr()
@@ -127,13 +127,13 @@ impl Real {
     }
 
     /// Whether a new connection gets no greeting within `patience`.
-    pub fn blocks_logins(&self, patience: Duration) -> bool {
+    pub(crate) fn blocks_logins(&self, patience: Duration) -> bool {
         let stream = Connection::open(self.server.port(), "app").stream;
         stream.set_read_timeout(Some(patience)).expect("a timeout");
         stream.peek(&mut [0]).is_err()
     }
 
-    pub fn tls_version(&self) -> String {
+    pub(crate) fn tls_version(&self) -> String {
         self.server
             .row("SELECT @@GLOBAL.tls_version")
             .expect("a value")
@@ -296,7 +296,7 @@ impl Connection {
     }
 }
 
-pub fn settings(user: &str) -> Settings {
+pub(crate) fn settings(user: &str) -> Settings {
     Settings {
         user: user.to_owned(),
         password: Password::new(""),

@@ -6,13 +6,13 @@ use kingbus_log::state::intents::{Persisted, SemiSyncSettings};
 use kingbus_sim::rng::Rng;
 
 /// The seed whose episodes are not interrupted, so that each reaches its purpose.
-pub const GATE_SEED: u64 = 0;
+pub(crate) const GATE_SEED: u64 = 0;
 
 /// A semi-sync timeout that no sequence reaches.
 const FOREVER_MS: u64 = 86_400_000;
 
 /// The privileges of which an account can lack one, by their names in MySQL 8.
-pub const REVOCABLE: [&str; 6] = [
+pub(crate) const REVOCABLE: [&str; 6] = [
     "REPLICATION CLIENT",
     "RELOAD",
     "PROCESS",
@@ -23,7 +23,7 @@ pub const REVOCABLE: [&str; 6] = [
 
 /// A connection that stays open between steps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Role {
+pub(crate) enum Role {
     /// An application with short writes and transactions.
     App,
     /// An application with long writes.
@@ -36,10 +36,10 @@ pub enum Role {
     Administrator,
 }
 
-pub const ADMINISTRATOR: &str = "administrator";
+pub(crate) const ADMINISTRATOR: &str = "administrator";
 
 #[derive(Clone, Debug)]
-pub enum Step {
+pub(crate) enum Step {
     /// A visit with these actions.
     Change(Vec<Action>),
     /// The same with an account from which this privilege was revoked.
@@ -59,23 +59,23 @@ pub enum Step {
     Restart,
 }
 
-pub const WRITE: &str = "INSERT INTO d.t VALUES (NULL)";
+pub(crate) const WRITE: &str = "INSERT INTO d.t VALUES (NULL)";
 
 /// A write that runs until [`Step::FinishLongWrite`].
-pub const LONG_WRITE: &str =
+pub(crate) const LONG_WRITE: &str =
     "INSERT INTO d.t VALUES (GET_LOCK('gate', 3600) + RELEASE_LOCK('gate'))";
 
 const TAKE_LOCK: &str = "SELECT GET_LOCK('kingbus_failover', 0)";
 
 /// Returns the name of the account that has every privilege except `revoked`.
-pub fn account(revoked: Option<&str>) -> String {
+pub(crate) fn account(revoked: Option<&str>) -> String {
     revoked.map_or("kingbus".to_owned(), |name| {
         format!("no_{}", name.to_lowercase().replace(' ', "_"))
     })
 }
 
 /// Returns the privileges of that account. In MySQL 5.7, `SUPER` stands for the dynamic ones.
-pub fn privileges(version: Version, revoked: Option<&'static str>) -> Vec<&'static str> {
+pub(crate) fn privileges(version: Version, revoked: Option<&'static str>) -> Vec<&'static str> {
     let name = |name: &'static str| match version == Version::V5_7 && name.ends_with("_ADMIN") {
         true => "SUPER",
         false => name,
@@ -90,11 +90,11 @@ pub fn privileges(version: Version, revoked: Option<&'static str>) -> Vec<&'stat
 }
 
 /// Returns the revoked privilege of each account.
-pub fn accounts() -> impl Iterator<Item = Option<&'static str>> {
+pub(crate) fn accounts() -> impl Iterator<Item = Option<&'static str>> {
     [None].into_iter().chain(REVOCABLE.map(Some))
 }
 
-pub fn sequence(seed: u64) -> Vec<Step> {
+pub(crate) fn sequence(seed: u64) -> Vec<Step> {
     let rng = &mut Rng::new(seed, "conformance", 0);
     let mut episodes = episodes(rng);
     let mut steps = Vec::new();

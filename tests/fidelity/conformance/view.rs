@@ -6,7 +6,7 @@ use kingbus_failover::mysql::{Channel, Observation};
 use kingbus_harness::mysqld::Version;
 
 /// Values by name.
-pub type View = BTreeMap<String, String>;
+pub(crate) type View = BTreeMap<String, String>;
 
 /// Of the semi-sync plugin's variables and counters, the model has only those that the reconciler reads.
 const SEMI_SYNC: [&str; 8] = [
@@ -20,7 +20,7 @@ const SEMI_SYNC: [&str; 8] = [
     "wait_sessions",
 ];
 
-pub fn set(view: &mut View, name: &str, value: impl ToString) {
+pub(crate) fn set(view: &mut View, name: &str, value: impl ToString) {
     view.insert(name.to_owned(), value.to_string());
 }
 
@@ -32,7 +32,7 @@ fn is_compared(name: &str) -> bool {
 }
 
 /// Adds what a statement has changed by the time it returns.
-pub fn add_settings(view: &mut View, seen: &Observation, version: Version) {
+pub(crate) fn add_settings(view: &mut View, seen: &Observation, version: Version) {
     assert!(
         seen.version.starts_with(&version.to_string()),
         "{}",
@@ -65,7 +65,7 @@ pub fn add_settings(view: &mut View, seen: &Observation, version: Version) {
 }
 
 /// Adds what the server's threads change in the background. `role` names a session.
-pub fn add_activity(view: &mut View, seen: &Observation, role: impl Fn(u64) -> String) {
+pub(crate) fn add_activity(view: &mut View, seen: &Observation, role: impl Fn(u64) -> String) {
     for (name, value) in seen.status.iter().filter(|(name, _)| is_compared(name)) {
         set(view, name, value);
     }
@@ -116,7 +116,7 @@ pub fn add_activity(view: &mut View, seen: &Observation, role: impl Fn(u64) -> S
     set(view, "sessions", sessions.join("; "));
 }
 
-pub fn differences(model: &View, real: &View) -> String {
+pub(crate) fn differences(model: &View, real: &View) -> String {
     let names: BTreeSet<&String> = model.keys().chain(real.keys()).collect();
     let different = names
         .into_iter()

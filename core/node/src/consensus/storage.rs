@@ -16,14 +16,14 @@ use super::envelope::{MESSAGE_ENTRIES_MAX, set_entry_span};
 use super::fingerprint;
 
 /// Maximum number of entries in one fetch from the index.
-pub const FETCH_ROWS_MAX: usize = 256;
+pub(crate) const FETCH_ROWS_MAX: usize = 256;
 
 /// Maximum payload bytes in one append message, unless a single entry is larger.
-pub const MESSAGE_BYTES_MAX: u64 = 1 << 20;
+pub(crate) const MESSAGE_BYTES_MAX: u64 = 1 << 20;
 
 /// The log without payloads.
 #[derive(Serialize)]
-pub struct RaftLog {
+pub(crate) struct RaftLog {
     #[serde(serialize_with = "fingerprint::message")]
     hard: HardState,
     #[serde(serialize_with = "fingerprint::message")]
@@ -45,7 +45,7 @@ pub struct RaftLog {
 
 /// A request for older entries that Raft wants to send.
 #[derive(Serialize)]
-pub struct Wanted {
+pub(crate) struct Wanted {
     /// First index.
     pub from: Index,
     /// One past the last.
@@ -55,7 +55,7 @@ pub struct Wanted {
 
 /// Tells Raft what the entries were fetched for.
 #[derive(Serialize)]
-pub struct FetchContext(
+pub(crate) struct FetchContext(
     #[serde(serialize_with = "fingerprint::context")] pub(super) GetEntriesContext,
 );
 
@@ -82,17 +82,17 @@ impl RaftLog {
     }
 
     /// Returns the last index.
-    pub fn last(&self) -> Index {
+    pub(crate) fn last(&self) -> Index {
         Index(self.first.0 + self.metas.len() as u64 - 1)
     }
 
     /// Returns the first index whose metadata is in memory.
-    pub fn first_in_memory(&self) -> Index {
+    pub(crate) fn first_in_memory(&self) -> Index {
         self.first
     }
 
     /// Returns the first index of each term, in ascending order.
-    pub fn terms(&self) -> &[(Index, Term)] {
+    pub(crate) fn terms(&self) -> &[(Index, Term)] {
         &self.terms
     }
 
@@ -118,13 +118,13 @@ impl RaftLog {
     }
 
     /// Returns an entry's metadata if it is in memory.
-    pub fn meta(&self, index: Index) -> Option<&Meta> {
+    pub(crate) fn meta(&self, index: Index) -> Option<&Meta> {
         let at = index.0.checked_sub(self.first.0)?;
         self.metas.get(at as usize)
     }
 
     /// Returns the total body size of the last `entries` entries, counting only those in memory.
-    pub fn recent_bytes(&self, entries: u64) -> u64 {
+    pub(crate) fn recent_bytes(&self, entries: u64) -> u64 {
         let recent = self.metas.iter().rev().take(entries as usize);
         recent.map(|meta| u64::from(meta.row.span.len)).sum()
     }
@@ -146,7 +146,7 @@ impl RaftLog {
     }
 
     /// Returns the number of fetched rows available to Raft.
-    pub fn fetched(&self) -> usize {
+    pub(crate) fn fetched(&self) -> usize {
         self.fetched.len()
     }
 

@@ -32,7 +32,7 @@ const ALTERNATION_GAP_TICKS_MAX: u64 = 10_000 / TICK_MS;
 
 /// Timing data that accompanies a health report. It is not shown to operators.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Ping {
+pub(crate) struct Ping {
     /// The random value that the process drew at startup.
     run: u32,
     /// Send time, by the sender's clock.

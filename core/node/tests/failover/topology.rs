@@ -20,14 +20,14 @@ use crate::support::nodes::Cluster;
 use crate::support::{member, upstream};
 
 /// The first source, and the candidate.
-pub const DB1: &str = "db1";
-pub const DB2: &str = "db2";
+pub(crate) const DB1: &str = "db1";
+pub(crate) const DB2: &str = "db2";
 
 /// The node that holds the cluster at version 2.
-pub const OLD_NODE: u64 = 3;
+pub(crate) const OLD_NODE: u64 = 3;
 
 /// A MySQL 8.4 server whose only transaction is the proof of its promotion.
-pub struct Server {
+pub(crate) struct Server {
     pub seen: Observation,
     pub is_down: bool,
     /// Whether visits to it never finish.
@@ -37,7 +37,7 @@ pub struct Server {
     pub unfence_failures: VecDeque<VisitResult>,
 }
 
-pub struct Topology {
+pub(crate) struct Topology {
     pub cluster: Cluster,
     pub leader: u64,
     servers: BTreeMap<String, Server>,
@@ -70,7 +70,7 @@ impl Server {
         }
     }
 
-    pub fn execute(&mut self, action: &Action) {
+    pub(crate) fn execute(&mut self, action: &Action) {
         let on_off = |is_on| if is_on { "ON" } else { "OFF" }.to_owned();
         let names = ["read_only", "super_read_only"].map(str::to_owned);
         match action {
@@ -118,7 +118,7 @@ impl Server {
 
 impl Topology {
     /// Creates a cluster of this version that replicates from [`DB1`], and has no candidate yet.
-    pub fn without_candidate(version: Version) -> Topology {
+    pub(crate) fn without_candidate(version: Version) -> Topology {
         let old_binary = Some((OLD_NODE, version));
         let mut cluster = Cluster {
             old_binary,
@@ -156,18 +156,18 @@ impl Topology {
     }
 
     /// The same with [`DB2`] as a candidate.
-    pub fn new(version: Version) -> Topology {
+    pub(crate) fn new(version: Version) -> Topology {
         let mut topology = Topology::without_candidate(version);
         topology.add_candidate();
         topology.wait(1_000);
         topology
     }
 
-    pub fn server(&mut self, host: &str) -> &mut Server {
+    pub(crate) fn server(&mut self, host: &str) -> &mut Server {
         self.servers.get_mut(host).expect("a known host")
     }
 
-    pub fn writable(&self) -> Vec<&str> {
+    pub(crate) fn writable(&self) -> Vec<&str> {
         let all = self
             .servers
             .iter()
@@ -175,11 +175,11 @@ impl Topology {
         all.map(|(host, _)| host.as_str()).collect()
     }
 
-    pub fn version(&mut self) -> Version {
+    pub(crate) fn version(&mut self) -> Version {
         Version(self.cluster.status(self.leader).cluster_version)
     }
 
-    pub fn failover_status(&mut self) -> FailoverStatus {
+    pub(crate) fn failover_status(&mut self) -> FailoverStatus {
         let source = self.cluster.status(self.leader).source;
         source
             .failover_state
@@ -188,7 +188,7 @@ impl Topology {
 
     /// Checks that no operation is running, and that every node sends writes to `host`.
     #[track_caller]
-    pub fn assert_source(&mut self, host: &str) {
+    pub(crate) fn assert_source(&mut self, host: &str) {
         let status = self.failover_status();
         assert_eq!(self.writable(), [host], "{status:#?}");
         assert_eq!((status.operation, status.switching_to), (None, None));
@@ -207,7 +207,7 @@ impl Topology {
         }
     }
 
-    pub fn set_source(&mut self, host: &str) {
+    pub(crate) fn set_source(&mut self, host: &str) {
         let definition = Some(upstream::definition(host, Start::Earliest));
         self.request(AdminInput::SetSource {
             token: 1,
@@ -216,7 +216,7 @@ impl Topology {
         .expect("a source is configured");
     }
 
-    pub fn add_candidate(&mut self) {
+    pub(crate) fn add_candidate(&mut self) {
         let candidate = Candidate {
             definition: upstream::definition(DB2, Start::Earliest),
             priority: 1,
@@ -226,12 +226,12 @@ impl Topology {
             .expect("a candidate is added");
     }
 
-    pub fn change(&mut self, change: FailoverChange) -> Result<(), Refusal> {
+    pub(crate) fn change(&mut self, change: FailoverChange) -> Result<(), Refusal> {
         self.request(AdminInput::ChangeFailover { token: 1, change })
     }
 
     /// Starts a switchover, and returns when it has made the source read-only.
-    pub fn switch_until_fenced(&mut self) {
+    pub(crate) fn switch_until_fenced(&mut self) {
         let request = Request::Switchover(Switchover::default());
         self.request(AdminInput::Failover { token: 1, request })
             .expect("a switchover starts");
@@ -241,7 +241,7 @@ impl Topology {
     }
 
     /// Sends a request to the leader. No time passes if the answer needs only a commit.
-    pub fn request(&mut self, request: AdminInput) -> Result<(), Refusal> {
+    pub(crate) fn request(&mut self, request: AdminInput) -> Result<(), Refusal> {
         let node = self.leader;
         self.cluster.tell(node, Input::Admin(request));
         self.wait_until("the answer", |topology| {
@@ -261,13 +261,13 @@ impl Topology {
         }
     }
 
-    pub fn transfer_leadership(&mut self) {
+    pub(crate) fn transfer_leadership(&mut self) {
         self.request(AdminInput::TransferLeadership { token: 1 })
             .expect("leadership is transferred");
         self.await_new_leader();
     }
 
-    pub fn kill_leader(&mut self) {
+    pub(crate) fn kill_leader(&mut self) {
         self.cluster.machines.remove(&self.leader);
         self.await_new_leader();
     }
@@ -284,7 +284,7 @@ impl Topology {
         });
     }
 
-    pub fn follower(&self) -> u64 {
+    pub(crate) fn follower(&self) -> u64 {
         self.nodes()
             .into_iter()
             .find(|node| *node != self.leader)
@@ -295,7 +295,7 @@ impl Topology {
         self.cluster.machines.keys().copied().collect()
     }
 
-    pub fn wait_until(&mut self, what: &str, mut holds: impl FnMut(&mut Topology) -> bool) {
+    pub(crate) fn wait_until(&mut self, what: &str, mut holds: impl FnMut(&mut Topology) -> bool) {
         let end = self.cluster.ticks + 30_000 / TICK_MS;
         while !holds(self) {
             assert!(self.cluster.ticks < end, "waited 30 s for {what}");
@@ -303,7 +303,7 @@ impl Topology {
         }
     }
 
-    pub fn wait(&mut self, ms: u64) {
+    pub(crate) fn wait(&mut self, ms: u64) {
         let end = self.cluster.ticks + ms / TICK_MS;
         while self.cluster.ticks < end {
             self.step();
@@ -311,7 +311,7 @@ impl Topology {
     }
 
     /// Answers one effect of the previous tick, or lets a tick pass if none is left.
-    pub fn step(&mut self) {
+    pub(crate) fn step(&mut self) {
         if let Some((node, effect)) = self.effects.pop_front() {
             if let Some(input) = self.answer(node, effect) {
                 self.cluster.tell(node, Input::Source(input));

@@ -7,23 +7,23 @@ use kingbus_log::members::{Member, Members};
 use kingbus_node::{Config, Node};
 
 /// Three voters.
-pub fn three() -> Members {
+pub(crate) fn three() -> Members {
     let voter = |id| Member::voter(NodeId(id), format!("n{id}"));
     Members::new((1..=3).map(voter).collect())
 }
 
 /// Node 2 of three, with an empty disk.
-pub fn two() -> Node {
+pub(crate) fn two() -> Node {
     two_of(three())
 }
 
 /// Node 2 of these, with an empty disk.
-pub fn two_of(members: Members) -> Node {
+pub(crate) fn two_of(members: Members) -> Node {
     Node::new(config(members), Recovered::default())
 }
 
 /// The configuration of that node.
-pub fn config(members: Members) -> Config {
+pub(crate) fn config(members: Members) -> Config {
     Config {
         id: NodeId(2),
         members,

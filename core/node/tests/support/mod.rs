@@ -1,6 +1,6 @@
 //! Fixtures that several tests share.
 
-pub mod member;
-pub mod nodes;
-pub mod standalone;
-pub mod upstream;
+pub(crate) mod member;
+pub(crate) mod nodes;
+pub(crate) mod standalone;
+pub(crate) mod upstream;

@@ -19,7 +19,7 @@ use kingbus_node::{Config, Node};
 use crate::support::member;
 
 /// A node, its segments and its admin replies.
-pub struct Machine {
+pub(crate) struct Machine {
     pub node: Node,
     segments: BTreeMap<SegmentId, Vec<u8>>,
     pub told: Vec<AdminEffect>,
@@ -33,7 +33,7 @@ pub struct Machine {
 }
 
 #[derive(Default)]
-pub struct Cluster {
+pub(crate) struct Cluster {
     pub machines: BTreeMap<u64, Machine>,
     pub starts: u32,
     /// A node with an older binary, and the highest version that it supports.
@@ -53,18 +53,18 @@ pub struct Cluster {
 
 impl Cluster {
     /// Creates three voters with an elected leader.
-    pub fn founded() -> Cluster {
+    pub(crate) fn founded() -> Cluster {
         Cluster::default().found()
     }
 
-    pub fn found(mut self) -> Cluster {
+    pub(crate) fn found(mut self) -> Cluster {
         (1..=3).for_each(|id| self.start(id, member::three(), false));
         self.wait(5_000);
         self
     }
 
     /// Starts a node with an empty disk.
-    pub fn start(&mut self, id: u64, members: Members, rejoins: bool) {
+    pub(crate) fn start(&mut self, id: u64, members: Members, rejoins: bool) {
         self.starts += 1;
         let mut config = Config {
             id: NodeId(id),
@@ -89,7 +89,7 @@ impl Cluster {
         self.machines.insert(id, machine);
     }
 
-    pub fn wait(&mut self, ms: u64) {
+    pub(crate) fn wait(&mut self, ms: u64) {
         for _ in 0..ms / TICK_MS {
             self.ticks += 1;
             while let Some((_, to, input)) =
@@ -104,7 +104,7 @@ impl Cluster {
     }
 
     /// Delivers an input to a node and runs the cluster until it is idle.
-    pub fn tell(&mut self, id: u64, input: Input) {
+    pub(crate) fn tell(&mut self, id: u64, input: Input) {
         let mut inputs = VecDeque::from([(id, input)]);
         while let Some((id, input)) = inputs.pop_front() {
             let Some(machine) = self.machines.get_mut(&id) else {
@@ -130,13 +130,13 @@ impl Cluster {
         }
     }
 
-    pub fn ask(&mut self, id: u64, request: AdminInput) -> AdminEffect {
+    pub(crate) fn ask(&mut self, id: u64, request: AdminInput) -> AdminEffect {
         self.tell(id, Input::Admin(request));
         let told = &mut self.machines.get_mut(&id).expect("it runs").told;
         told.pop().expect("it answers at once")
     }
 
-    pub fn status(&mut self, id: u64) -> Status {
+    pub(crate) fn status(&mut self, id: u64) -> Status {
         match self.ask(id, AdminInput::Status { token: 1 }) {
             AdminEffect::Status { status, .. } => *status,
             other => panic!("{other:?}"),
@@ -144,13 +144,13 @@ impl Cluster {
     }
 
     /// Returns the text of an alert, if this node shows it.
-    pub fn alert(&mut self, id: u64, kind: Kind) -> Option<String> {
+    pub(crate) fn alert(&mut self, id: u64, kind: Kind) -> Option<String> {
         let mut alerts = self.status(id).alerts.into_iter();
         Some(alerts.find(|alert| alert.name == kind.name())?.text)
     }
 
     /// Requests a membership change on a node and waits one second for the result.
-    pub fn change(&mut self, id: u64, change: MemberChange) -> Result<(), String> {
+    pub(crate) fn change(&mut self, id: u64, change: MemberChange) -> Result<(), String> {
         let changes = vec![change];
         self.tell(
             id,
@@ -168,19 +168,19 @@ impl Cluster {
     }
 
     /// Returns the leader and a follower.
-    pub fn roles(&mut self) -> (u64, u64) {
+    pub(crate) fn roles(&mut self) -> (u64, u64) {
         let leader = self.status(1).leader.expect("one leads");
         (leader, leader % 3 + 1)
     }
 
-    pub fn members(&mut self, id: u64) -> String {
+    pub(crate) fn members(&mut self, id: u64) -> String {
         let members = self.status(id).members.into_iter();
         let each = members.map(|one| format!("{} {} {}", one.node, one.role, one.address));
         each.collect::<Vec<_>>().join(", ")
     }
 
     /// Returns the new node ID that a node's shell was instructed to restart with.
-    pub fn renumbered(&self, id: u64) -> Option<u64> {
+    pub(crate) fn renumbered(&self, id: u64) -> Option<u64> {
         self.machines[&id].told.iter().find_map(|told| match told {
             AdminEffect::Renumber { node } => Some(node.0),
             _ => None,

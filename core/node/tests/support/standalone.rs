@@ -11,7 +11,7 @@ use kingbus_node::{Config, Node};
 use crate::support::member;
 
 /// Returns a node that has recovered this state, and finished the writes of its start.
-pub fn node(cluster: Uuid, applied: Applied) -> Node {
+pub(crate) fn node(cluster: Uuid, applied: Applied) -> Node {
     let config = Config {
         id: NodeId(1),
         cluster,

@@ -5,7 +5,7 @@ use kingbus_base::sealed::Sealed;
 use kingbus_binlog::gtid::{GtidSet, Uuid};
 use kingbus_log::state::catalog::{SourceDefinition, Start};
 
-pub fn definition(host: &str, start: Start) -> SourceDefinition {
+pub(crate) fn definition(host: &str, start: Start) -> SourceDefinition {
     SourceDefinition {
         host: host.to_owned(),
         port: 3306,
@@ -19,7 +19,7 @@ pub fn definition(host: &str, start: Start) -> SourceDefinition {
 }
 
 /// One that takes writes, and has had none.
-pub fn empty(server_uuid: Uuid) -> SourceFacts {
+pub(crate) fn empty(server_uuid: Uuid) -> SourceFacts {
     SourceFacts {
         semi_sync_enabled: None,
         version: "9.7.4".to_owned(),

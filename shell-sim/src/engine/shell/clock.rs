@@ -8,7 +8,7 @@ use crate::engine::{Channel, Env, Machine, ProcessId};
 use crate::oracles::Verdict;
 
 /// The interval between a node's health checks.
-pub const HEALTH_CHECK_TICKS: u64 = 1_000 / TICK_MS;
+pub(crate) const HEALTH_CHECK_TICKS: u64 = 1_000 / TICK_MS;
 
 /// The interval at which the shell reports the wall clock.
 const WALL_CLOCK_TICKS: u64 = 10_000 / TICK_MS;
@@ -30,7 +30,7 @@ pub(super) fn tick_after(env: &mut Env<'_>, process: ProcessId, us: u64) {
 }
 
 /// Advances a process's clock by one tick.
-pub fn advance_clock(env: &mut Env<'_>, process: ProcessId) -> Verdict {
+pub(crate) fn advance_clock(env: &mut Env<'_>, process: ProcessId) -> Verdict {
     let state = &mut env.nodes[process.node].process;
     state.now_ms += TICK_MS;
     let Some(ticker) = &mut state.ticker else {
@@ -43,7 +43,7 @@ pub fn advance_clock(env: &mut Env<'_>, process: ProcessId) -> Verdict {
 }
 
 /// Failover detects a suspension by the wall clock, so its runs report that exactly when the shell does.
-pub fn report_wall_clock(env: &mut Env<'_>, node: usize) -> Verdict {
+pub(crate) fn report_wall_clock(env: &mut Env<'_>, node: usize) -> Verdict {
     if env.servers.hosts.is_empty() {
         return Ok(());
     }
@@ -51,7 +51,7 @@ pub fn report_wall_clock(env: &mut Env<'_>, node: usize) -> Verdict {
 }
 
 /// Delivers the ticks that were postponed, as must happen before any other input.
-pub fn catch_up(env: &mut Env<'_>, process: ProcessId) -> Verdict {
+pub(crate) fn catch_up(env: &mut Env<'_>, process: ProcessId) -> Verdict {
     let runs = env.runs(process);
     let state = &mut env.nodes[process.node].process;
     let Some(ticker) = state.ticker.as_mut().filter(|_| runs) else {

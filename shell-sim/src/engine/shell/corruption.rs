@@ -26,7 +26,7 @@ const RESTART_US: u64 = 2_000_000;
 const BROKEN_PPM: u64 = 300_000;
 
 /// Reads the stored events for a client. Returns `None` if they are unreadable.
-pub fn read_slice(env: &mut Env<'_>, node: usize, slice: Option<Slice>) -> Option<Bytes> {
+pub(crate) fn read_slice(env: &mut Env<'_>, node: usize, slice: Option<Slice>) -> Option<Bytes> {
     let Some(Slice { span, from, to }) = slice else {
         return Some(Bytes::new());
     };
@@ -92,7 +92,7 @@ fn body_unreadable(env: &mut Env<'_>, node: usize, span: Span, text: String) -> 
 }
 
 /// Records that a node no longer trusts its disk.
-pub fn give_up(env: &mut Env<'_>, node: usize, text: &str) {
+pub(crate) fn give_up(env: &mut Env<'_>, node: usize, text: &str) {
     if std::mem::replace(&mut env.nodes[node].corrupt, true) {
         return;
     }
@@ -141,7 +141,7 @@ pub(super) fn open(env: &mut Env<'_>, node: usize) -> Result<Option<Opened>, Vio
 
 /// Restarts a node with a corrupt disk, in case only the reads were faulty. After the fault phase, the
 /// operator first restores the lost data.
-pub fn restart_corrupt(env: &mut Env<'_>, process: ProcessId) -> Verdict {
+pub(crate) fn restart_corrupt(env: &mut Env<'_>, process: ProcessId) -> Verdict {
     let node = process.node;
     if env.process(node) != process || !env.nodes[node].corrupt {
         return Ok(());
@@ -164,7 +164,7 @@ pub fn restart_corrupt(env: &mut Env<'_>, process: ProcessId) -> Verdict {
 }
 
 /// Checks the disk state in a node's status.
-pub fn check_disk_state(env: &mut Env<'_>, node: usize, status: &Status) -> Verdict {
+pub(crate) fn check_disk_state(env: &mut Env<'_>, node: usize, status: &Status) -> Verdict {
     let says = status.disk.state == DiskState::Corrupt;
     if says && env.nodes[node].process.may_give_up {
         give_up(env, node, status.disk.error.as_deref().unwrap_or_default());

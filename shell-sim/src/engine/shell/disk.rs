@@ -24,7 +24,7 @@ const WINDOW_US: u64 = 1_500_000;
 /// The maximum number of disk reads between the leader's decision to purge and the proposal.
 const READS_MAX: u64 = 12;
 
-pub fn execute(env: &mut Env<'_>, process: ProcessId, effect: DiskEffect) -> Verdict {
+pub(crate) fn execute(env: &mut Env<'_>, process: ProcessId, effect: DiskEffect) -> Verdict {
     let node = process.node;
     let member = &mut env.nodes[node];
     match effect {
@@ -82,7 +82,7 @@ pub fn execute(env: &mut Env<'_>, process: ProcessId, effect: DiskEffect) -> Ver
     Ok(())
 }
 
-pub fn begin_sync(env: &mut Env<'_>, node: usize) {
+pub(crate) fn begin_sync(env: &mut Env<'_>, node: usize) {
     let member = &mut env.nodes[node];
     if let Some(us) = member.disk.begin_sync(env.settings) {
         member.process.syncing_us = env.now_us;
@@ -93,7 +93,7 @@ pub fn begin_sync(env: &mut Env<'_>, node: usize) {
 }
 
 /// Lets a hung `fdatasync` complete.
-pub fn unstick(env: &mut Env<'_>, node: usize) {
+pub(crate) fn unstick(env: &mut Env<'_>, node: usize) {
     let disk = &mut env.nodes[node].disk;
     disk.stuck = disk.stuck.saturating_sub(1);
     env.in_process(env.process(node), Channel::Sync, 0, move |env| {

@@ -2,13 +2,13 @@
 //!
 //! The functions here call workloads, so a workload has to [defer](Env::defer) them.
 
-pub mod clock;
-pub mod corruption;
-pub mod disk;
+pub(crate) mod clock;
+pub(crate) mod corruption;
+pub(crate) mod disk;
 mod peers;
-pub mod process;
-pub mod recorded;
-pub mod recovery;
+pub(crate) mod process;
+pub(crate) mod recorded;
+pub(crate) mod recovery;
 mod startup_corruption;
 
 use kingbus_base::types::{Index, ReplicaId, Slice};
@@ -30,7 +30,7 @@ use crate::oracles::{
 const BOUNDS_INPUTS: u64 = 16;
 
 /// Feeds an input to a node, unless its process has ended, and executes the effects.
-pub fn step(env: &mut Env<'_>, process: ProcessId, input: Input) -> Verdict {
+pub(crate) fn step(env: &mut Env<'_>, process: ProcessId, input: Input) -> Verdict {
     let node = process.node;
     if !matches!(input, Input::Tick) {
         clock::catch_up(env, process)?;
@@ -64,7 +64,7 @@ pub fn step(env: &mut Env<'_>, process: ProcessId, input: Input) -> Verdict {
 }
 
 /// Returns the dump that an effect is for.
-pub fn dump_of(effect: &ReplicaEffect) -> ReplicaId {
+pub(crate) fn dump_of(effect: &ReplicaEffect) -> ReplicaId {
     let (ReplicaEffect::Send { replica, .. }
     | ReplicaEffect::Refuse { replica, .. }
     | ReplicaEffect::Eof { replica }

@@ -18,7 +18,7 @@ use crate::schedule::{Fault, IndexLoss, Moment};
 const SOON_US: u64 = 100_000;
 
 /// Starts a node, unless it runs, is absent, or rejects its disk.
-pub fn start(env: &mut Env<'_>, node: usize) -> Verdict {
+pub(crate) fn start(env: &mut Env<'_>, node: usize) -> Verdict {
     if env.nodes[node].is_running() || env.nodes[node].is_absent {
         return Ok(());
     }
@@ -46,7 +46,7 @@ pub fn start(env: &mut Env<'_>, node: usize) -> Verdict {
     drain(env, process)
 }
 
-pub fn config(env: &Env<'_>, node: usize) -> Config {
+pub(crate) fn config(env: &Env<'_>, node: usize) -> Config {
     let member = &env.nodes[node];
     let mut config = env
         .schedule
@@ -58,7 +58,7 @@ pub fn config(env: &Env<'_>, node: usize) -> Config {
 }
 
 /// Stops a node's process as an operator does.
-pub fn stop(env: &mut Env<'_>, node: usize) -> Verdict {
+pub(crate) fn stop(env: &mut Env<'_>, node: usize) -> Verdict {
     if env.nodes[node].is_running() {
         end_process(env, node, IndexLoss::AllKept);
     }
@@ -66,13 +66,13 @@ pub fn stop(env: &mut Env<'_>, node: usize) -> Verdict {
 }
 
 /// Closes one node, while its process continues.
-pub fn close(env: &mut Env<'_>, node: usize) -> Verdict {
+pub(crate) fn close(env: &mut Env<'_>, node: usize) -> Verdict {
     env.nodes[node].disk.stop();
     take_down(env, node)
 }
 
 /// Crashes a node's machine or process if it is running, and starts it when the fault is over.
-pub fn crash(env: &mut Env<'_>, node: usize, fault: &Fault) -> Verdict {
+pub(crate) fn crash(env: &mut Env<'_>, node: usize, fault: &Fault) -> Verdict {
     if !env.nodes[node].is_running() || env.timeline.is_healed() {
         return Ok(());
     }
@@ -95,7 +95,7 @@ pub(super) fn stay_down(env: &mut Env<'_>, node: usize, fault: &Fault) {
 }
 
 /// Crashes a node, which restarts with an empty disk under the ID in its configuration file.
-pub fn wipe(env: &mut Env<'_>, node: usize, fault: &Fault) -> Verdict {
+pub(crate) fn wipe(env: &mut Env<'_>, node: usize, fault: &Fault) -> Verdict {
     env.probes.hit("disk_emptied");
     env.probes
         .hit_if(env.is_leader(node), "leaders_disk_emptied");
@@ -110,7 +110,7 @@ pub fn wipe(env: &mut Env<'_>, node: usize, fault: &Fault) -> Verdict {
 }
 
 /// Deletes a node's directory. The node is absent afterwards.
-pub fn erase(env: &mut Env<'_>, node: usize) -> Verdict {
+pub(crate) fn erase(env: &mut Env<'_>, node: usize) -> Verdict {
     let member = &mut env.nodes[node];
     member.disk.lose_all(env.seed, node_id(node).0);
     member.wiped = true;

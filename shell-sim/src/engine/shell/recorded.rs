@@ -11,7 +11,7 @@ use crate::engine::{PerNode, SimulatedNode};
 
 /// The recordings of every incarnation of every node.
 #[derive(Default)]
-pub struct Recorded {
+pub(crate) struct Recorded {
     running: BTreeMap<usize, (Recorder, Vec<u8>)>,
     /// The recordings of incarnations that have ended.
     ended: Vec<Vec<u8>>,
@@ -42,7 +42,7 @@ impl Recorded {
     }
 
     /// Returns all recordings, finishing those of the nodes that still run.
-    pub fn finish(mut self, nodes: &PerNode<SimulatedNode>) -> Vec<Vec<u8>> {
+    pub(crate) fn finish(mut self, nodes: &PerNode<SimulatedNode>) -> Vec<Vec<u8>> {
         for (node, (recorder, mut file)) in self.running {
             if let Some(core) = &nodes[node].core {
                 file.extend(recorder.end(core));

@@ -23,7 +23,7 @@ const STARTED_PPM: u64 = 500_000;
 const EFFECTS_MAX: u64 = 8;
 
 /// Recovers the log in a new process. Returns `None` if the node rejects its disk or crashes.
-pub fn read_log(env: &mut Env<'_>, node: usize) -> Result<Option<Recovered>, Violation> {
+pub(crate) fn read_log(env: &mut Env<'_>, node: usize) -> Result<Option<Recovered>, Violation> {
     let number = node as u64 + 1;
     mark_impaired(env);
     let member = &mut env.nodes[node];

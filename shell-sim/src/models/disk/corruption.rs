@@ -18,7 +18,7 @@ const RECENT: usize = 12;
 
 /// Bytes that reads return instead of the bytes that were written.
 #[derive(Clone, Debug)]
-pub struct CorruptRange {
+pub(crate) struct CorruptRange {
     /// Whether a repair wrote these bytes.
     is_patch: bool,
     segment: SegmentId,

@@ -22,7 +22,7 @@ const CONVERGED_US: u64 = 2_500_000;
 const IMPOSSIBLE_US: u64 = 8_000_000;
 
 #[derive(Default)]
-pub struct Convergence {
+pub(crate) struct Convergence {
     /// Since when the servers have been in order, or beyond help.
     settled_us: Option<u64>,
     is_impossible: bool,
@@ -30,12 +30,12 @@ pub struct Convergence {
 }
 
 impl Convergence {
-    pub fn is_reached(&self) -> bool {
+    pub(crate) fn is_reached(&self) -> bool {
         self.is_reached
     }
 
     /// Checks the servers and the leader's status after the faults.
-    pub fn check(
+    pub(crate) fn check(
         &mut self,
         env: &mut Env<'_>,
         facts: &Facts,
@@ -64,7 +64,7 @@ impl Convergence {
     }
 
     /// Whether an alert may outlast the faults, because nobody repairs the servers.
-    pub fn explains(&self, env: &Env<'_>, alert: &AlertStatus) -> bool {
+    pub(crate) fn explains(&self, env: &Env<'_>, alert: &AlertStatus) -> bool {
         let is = |kind: Kind| alert.name == kind.name();
         let subject = env
             .servers

@@ -14,7 +14,7 @@ const ORACLE: &str = "hooks_are_steps";
 
 /// Each run is identified by its operation and target.
 #[derive(Default)]
-pub struct HookRuns {
+pub(crate) struct HookRuns {
     /// The `before` hooks that have succeeded.
     allowed: BTreeSet<(u64, ServerId)>,
     /// The latest `after` hook that has succeeded or was skipped, and the latest that has ended.
@@ -23,7 +23,7 @@ pub struct HookRuns {
 }
 
 impl HookRuns {
-    pub fn ended(&mut self, hook: &Hook, is_ok: bool) -> Verdict {
+    pub(crate) fn ended(&mut self, hook: &Hook, is_ok: bool) -> Verdict {
         let run = (hook.operation, ServerId::at(&hook.to.host));
         if hook.event == HookEvent::Before && is_ok {
             self.allowed.insert(run);
@@ -37,7 +37,7 @@ impl HookRuns {
         Ok(())
     }
 
-    pub fn skipped(&mut self, env: &mut Env<'_>) {
+    pub(crate) fn skipped(&mut self, env: &mut Env<'_>) {
         env.probes.hit("excused_skipped_hook");
         self.announced = self.attempted;
     }
@@ -47,7 +47,7 @@ impl HookRuns {
     }
 
     /// Falling back to the server that applications still know needs no hook.
-    pub fn check_step(&self, operation: &Operation) -> Verdict {
+    pub(crate) fn check_step(&self, operation: &Operation) -> Verdict {
         if operation.phase > Phase::Preparing && operation.to != operation.origin {
             let run = (operation.id, ServerId::at(&operation.to.host));
             require!(self.allowed.contains(&run), "{run:?} had no `before` hook");
@@ -55,7 +55,7 @@ impl HookRuns {
         Ok(())
     }
 
-    pub fn check_promotion(&self, server: ServerId) -> Verdict {
+    pub(crate) fn check_promotion(&self, server: ServerId) -> Verdict {
         let is_allowed =
             server == ServerId::FIRST || self.allowed.iter().any(|(_, to)| *to == server);
         require!(is_allowed, "{server} is promoted without a `before` hook");

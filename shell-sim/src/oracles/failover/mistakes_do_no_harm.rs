@@ -9,14 +9,14 @@ use crate::oracles::Verdict;
 
 const ORACLE: &str = "mistakes_do_no_harm";
 
-pub fn check_unrelated_visit(visit: &Visit) -> Verdict {
+pub(crate) fn check_unrelated_visit(visit: &Visit) -> Verdict {
     let change = &visit.change;
     require!(change.is_none(), "an unrelated server gets {change:?}");
     Ok(())
 }
 
 /// Checks a server that `kingbus source set` accepts while the source works.
-pub fn check_admitted_source(env: &Env<'_>, server: ServerId) -> Verdict {
+pub(crate) fn check_admitted_source(env: &Env<'_>, server: ServerId) -> Verdict {
     let mysql = &env.servers[server].mysql;
     let is_observable = mysql.is_up() && mysql.accounts[KINGBUS].failed_logins == 0;
     let mut receivers = mysql.channels.iter().filter(|channel| channel.receiver);

@@ -11,21 +11,21 @@ macro_rules! require {
     };
 }
 
-pub mod failover_converges;
-pub mod hooks_are_steps;
-pub mod mistakes_do_no_harm;
-pub mod no_errant_transaction_spreads;
-pub mod no_side_effects;
-pub mod no_write_is_lost;
-pub mod one_server_is_writable;
-pub mod only_our_channel_changes;
-pub mod outcome_is_proved;
-pub mod records_are_true;
-pub mod statements_are_known;
-pub mod steps_are_in_order;
-pub mod summaries_are_true;
-pub mod tasks_are_current;
-pub mod write_stalls_are_short;
+pub(crate) mod failover_converges;
+pub(crate) mod hooks_are_steps;
+pub(crate) mod mistakes_do_no_harm;
+pub(crate) mod no_errant_transaction_spreads;
+pub(crate) mod no_side_effects;
+pub(crate) mod no_write_is_lost;
+pub(crate) mod one_server_is_writable;
+pub(crate) mod only_our_channel_changes;
+pub(crate) mod outcome_is_proved;
+pub(crate) mod records_are_true;
+pub(crate) mod statements_are_known;
+pub(crate) mod steps_are_in_order;
+pub(crate) mod summaries_are_true;
+pub(crate) mod tasks_are_current;
+pub(crate) mod write_stalls_are_short;
 
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_failover::mysql::FOREVER_MS;
@@ -36,13 +36,13 @@ use crate::models::fleet::{Host, Quirk, ServerId, TICK_MS};
 use crate::workloads::failover::SERVERS;
 
 /// A change of a server is noticed within this time, which is one check that hangs.
-pub const NOTICE_MS: u64 = 6_000;
+pub(crate) const NOTICE_MS: u64 = 6_000;
 
 type PerServer<T> = [T; SERVERS.max as usize];
 
 /// What several oracles need to know.
 #[derive(Default)]
-pub struct Facts {
+pub(crate) struct Facts {
     /// The configured source and the intents, as committed.
     pub source: ServerId,
     pub intents: Intents,
@@ -61,7 +61,7 @@ pub struct Facts {
 
 /// What has happened since the primary became the primary.
 #[derive(Default)]
-pub struct Tenure {
+pub(crate) struct Tenure {
     pub since_us: u64,
     /// When it was last made writable, and when it last acknowledged a write.
     pub unfenced_us: u64,
@@ -91,7 +91,7 @@ struct Contact {
 }
 
 impl Facts {
-    pub fn tick(&mut self, env: &Env<'_>) {
+    pub(crate) fn tick(&mut self, env: &Env<'_>) {
         self.leader = leader(env);
         if self.intents.promotion.is_some() {
             self.tenure.is_unfinished = env.servers[self.source].mysql.is_disk_full;
@@ -126,13 +126,13 @@ impl Facts {
     }
 
     /// The cluster has stored a transaction from the source.
-    pub fn delivered(&mut self) {
+    pub(crate) fn delivered(&mut self) {
         let contact = &mut self.contacts[self.source.0];
         contact.was_unreachable = contact.is_unreachable;
         contact.was_full = false;
     }
 
-    pub fn promoted(&mut self, env: &Env<'_>) {
+    pub(crate) fn promoted(&mut self, env: &Env<'_>) {
         self.contacts[env.servers.primary.0].was_unreachable = false;
         // A server that restarts writable commits before the cluster adopts it.
         let mysql = &env.servers[env.servers.primary].mysql;
@@ -162,7 +162,7 @@ impl Facts {
 }
 
 /// Returns the latest leader, if it is connected to a quorum.
-pub fn leader(env: &Env<'_>) -> Option<usize> {
+pub(crate) fn leader(env: &Env<'_>) -> Option<usize> {
     let members = &env.oracles.members;
     // A sole voter becomes leader without sending any message.
     let is_latest = |node| env.is_leader(node) || members.is_alone(node);

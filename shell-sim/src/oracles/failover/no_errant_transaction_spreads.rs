@@ -10,7 +10,7 @@ use crate::oracles::Verdict;
 
 const ORACLE: &str = "no_errant_transaction_spreads";
 
-pub fn check_promotion(env: &Env<'_>, fences: &Fences, promoted: ServerId) -> Verdict {
+pub(crate) fn check_promotion(env: &Env<'_>, fences: &Fences, promoted: ServerId) -> Verdict {
     // kingbus cannot have seen what a server has taken since it forgot its fence.
     let visible = fences.forgotten(promoted).before.as_ref();
     let visible = visible.unwrap_or(env.servers[promoted].mysql.logged());
@@ -19,7 +19,7 @@ pub fn check_promotion(env: &Env<'_>, fences: &Fences, promoted: ServerId) -> Ve
     Ok(())
 }
 
-pub fn check_stored(env: &Env<'_>, gtids: &GtidSet) -> Verdict {
+pub(crate) fn check_stored(env: &Env<'_>, gtids: &GtidSet) -> Verdict {
     let errant = gtids.minus(env.servers[env.servers.primary].mysql.logged());
     require!(errant.is_empty(), "the cluster stores {errant}");
     Ok(())

@@ -10,13 +10,13 @@ const ORACLE: &str = "no_side_effects";
 /// A common value of `FAILED_LOGIN_ATTEMPTS`.
 const FAILED_LOGINS_MAX: u32 = 10;
 
-pub fn check_logins(env: &Env<'_>, server: ServerId) -> Verdict {
+pub(crate) fn check_logins(env: &Env<'_>, server: ServerId) -> Verdict {
     let failed = env.servers[server].mysql.accounts[KINGBUS].failed_logins;
     require!(failed < FAILED_LOGINS_MAX, "{server} locks the account");
     Ok(())
 }
 
-pub fn check_change(server: ServerId, change: &Change) -> Verdict {
+pub(crate) fn check_change(server: ServerId, change: &Change) -> Verdict {
     let is_misdated = matches!(change, Change::Misdated(_));
     require!(!is_misdated, "{change:?} on {server}");
     Ok(())

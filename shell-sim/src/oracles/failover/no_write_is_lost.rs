@@ -27,7 +27,7 @@ const UNWATCHED_MS_MAX: u64 = 13_000;
 
 /// The primary's acknowledged writes, and what the cluster could know about them.
 #[derive(Default)]
-pub struct Writes {
+pub(crate) struct Writes {
     /// Those that are not stored, each with the time of its acknowledgement.
     unstored: Vec<(Gtid, u64)>,
     /// Those that were acknowledged under the semi-sync fence.
@@ -56,7 +56,7 @@ struct Sighting {
 }
 
 impl Writes {
-    pub fn acknowledged(&mut self, env: &Env<'_>, facts: &Facts, gtid: Gtid) -> Verdict {
+    pub(crate) fn acknowledged(&mut self, env: &Env<'_>, facts: &Facts, gtid: Gtid) -> Verdict {
         let primary = env.servers.primary;
         let host = &env.servers[primary];
         let must_wait = env.settings.clients > 0
@@ -73,7 +73,7 @@ impl Writes {
         Ok(())
     }
 
-    pub fn tick(&mut self, env: &Env<'_>, facts: &Facts) {
+    pub(crate) fn tick(&mut self, env: &Env<'_>, facts: &Facts) {
         let primary = env.servers.primary;
         let stored = env.oracles.history.executed();
         self.unstored.retain(|(gtid, _)| !stored.contains(gtid));
@@ -105,7 +105,7 @@ impl Writes {
         }
     }
 
-    pub fn observed(&mut self, node: usize, server: ServerId, result: &TaskResult) {
+    pub(crate) fn observed(&mut self, node: usize, server: ServerId, result: &TaskResult) {
         let sighting = self.sightings[node].entry(server).or_default();
         sighting.is_ready = false;
         if let TaskResult::Visited(visit) = result
@@ -125,18 +125,18 @@ impl Writes {
         }
     }
 
-    pub fn forget_observations(&mut self, node: usize) {
+    pub(crate) fn forget_observations(&mut self, node: usize) {
         self.sightings[node].clear();
     }
 
-    pub fn fenced(&mut self, env: &Env<'_>, server: ServerId) {
+    pub(crate) fn fenced(&mut self, env: &Env<'_>, server: ServerId) {
         if server == env.servers.primary {
             self.before_fence = env.servers[server].mysql.executed().clone();
         }
     }
 
     /// From `Promoting` on, the successor may be writable, so there is no way back to the primary.
-    pub fn proposed(&mut self, env: &Env<'_>, facts: &Facts, leader: usize, next: &Intents) {
+    pub(crate) fn proposed(&mut self, env: &Env<'_>, facts: &Facts, leader: usize, next: &Intents) {
         let stages = [&facts.intents, next].map(|intents| Some(intents.promotion.as_ref()?.stage));
         let primary = env.servers.primary;
         let latest = next.demoted.last().map(|old| &old.definition.host);
@@ -151,7 +151,12 @@ impl Writes {
     }
 
     /// A switchover detaches only after the source is drained.
-    pub fn check_step(&self, env: &Env<'_>, facts: &Facts, operation: &Operation) -> Verdict {
+    pub(crate) fn check_step(
+        &self,
+        env: &Env<'_>,
+        facts: &Facts,
+        operation: &Operation,
+    ) -> Verdict {
         let is_drained = operation.cause == Cause::Switchover && operation.phase == Phase::Detached;
         if is_drained && facts.source == env.servers.primary {
             let missing = self.before_fence.minus(env.oracles.history.executed());
@@ -161,7 +166,7 @@ impl Writes {
     }
 
     /// The primary is replaced only if the target has applied every write that the leader has seen.
-    pub fn check_decision(&self, env: &Env<'_>, facts: &Facts, leader: usize) -> Verdict {
+    pub(crate) fn check_decision(&self, env: &Env<'_>, facts: &Facts, leader: usize) -> Verdict {
         let is_automatic = facts.source == env.servers.primary && !facts.tenure.is_forced;
         let operation = facts.intents.operation.as_ref();
         let Some(operation) = operation.filter(|operation| operation.promotes && is_automatic)
@@ -179,7 +184,7 @@ impl Writes {
         Ok(())
     }
 
-    pub fn source_changes(&mut self, env: &Env<'_>, facts: &Facts, to: ServerId) -> Verdict {
+    pub(crate) fn source_changes(&mut self, env: &Env<'_>, facts: &Facts, to: ServerId) -> Verdict {
         if facts.source == env.servers.primary {
             for (received, host) in self.received.iter_mut().zip(&env.servers.hosts) {
                 *received = host.mysql.received();
@@ -191,7 +196,7 @@ impl Writes {
         check_rows(env, to)
     }
 
-    pub fn check_promotion(
+    pub(crate) fn check_promotion(
         &self,
         env: &mut Env<'_>,
         facts: &Facts,

@@ -20,7 +20,7 @@ const FENCE_MS: u64 = 15_000;
 const WRITER_US: u64 = 2_500_000;
 
 #[derive(Default)]
-pub struct Fences {
+pub(crate) struct Fences {
     servers: PerServer<Exposure>,
     /// Whether the primary had been unreachable when the latest operation started.
     was_given_up: bool,
@@ -43,7 +43,7 @@ struct Exposure {
 
 /// The transactions that a server committed while it had no fence.
 #[derive(Default)]
-pub struct Unfenced {
+pub(crate) struct Unfenced {
     /// While it has none: the transactions that precede this period.
     pub before: Option<GtidSet>,
     /// The transactions of the periods that have ended.
@@ -52,7 +52,7 @@ pub struct Unfenced {
 
 impl Unfenced {
     /// Whether this transaction of the server is one of them.
-    pub fn covers(&self, gtid: Gtid) -> bool {
+    pub(crate) fn covers(&self, gtid: Gtid) -> bool {
         self.earlier.contains(&gtid) || self.before.as_ref().is_some_and(|old| !old.contains(&gtid))
     }
 
@@ -64,7 +64,7 @@ impl Unfenced {
 }
 
 impl Fences {
-    pub fn tick(&mut self, env: &Env<'_>, facts: &Facts) -> Verdict {
+    pub(crate) fn tick(&mut self, env: &Env<'_>, facts: &Facts) -> Verdict {
         let primary = env.servers.primary;
         let is_calm = env.now_us > facts.disturbed_us && env.servers[primary].is_running();
         for (server, exposure) in env.servers.ids().zip(&mut self.servers) {
@@ -86,12 +86,12 @@ impl Fences {
         Ok(())
     }
 
-    pub fn operation_started(&mut self, env: &Env<'_>, facts: &Facts) {
+    pub(crate) fn operation_started(&mut self, env: &Env<'_>, facts: &Facts) {
         self.was_given_up = facts.contacts[env.servers.primary.0].was_unreachable;
     }
 
     /// A server that was read-only has restarted.
-    pub fn restarted(&mut self, env: &mut Env<'_>, server: ServerId) {
+    pub(crate) fn restarted(&mut self, env: &mut Env<'_>, server: ServerId) {
         let host = &env.servers[server];
         if !host.can_persist() && host.mysql.is_writable() {
             env.probes.hit("fence_forgotten");
@@ -100,31 +100,36 @@ impl Fences {
         }
     }
 
-    pub fn is_any_lifted(&self) -> bool {
+    pub(crate) fn is_any_lifted(&self) -> bool {
         self.servers
             .iter()
             .any(|exposure| exposure.lifted_fence.before.is_some())
     }
 
-    pub fn lifted(&mut self, env: &Env<'_>, server: ServerId) {
+    pub(crate) fn lifted(&mut self, env: &Env<'_>, server: ServerId) {
         self.servers[server.0].lifted_fence.before =
             Some(env.servers[server].mysql.logged().clone());
     }
 
-    pub fn delivered(&mut self, source: ServerId) {
+    pub(crate) fn delivered(&mut self, source: ServerId) {
         self.servers[source.0].forgotten_fence = Unfenced::default();
     }
 
-    pub fn promoted(&mut self, server: ServerId) {
+    pub(crate) fn promoted(&mut self, server: ServerId) {
         self.servers[server.0] = Exposure::default();
         self.was_given_up = false;
     }
 
-    pub fn forgotten(&self, server: ServerId) -> &Unfenced {
+    pub(crate) fn forgotten(&self, server: ServerId) -> &Unfenced {
         &self.servers[server.0].forgotten_fence
     }
 
-    pub fn check_promotion(&mut self, env: &Env<'_>, facts: &Facts, promoted: ServerId) -> Verdict {
+    pub(crate) fn check_promotion(
+        &mut self,
+        env: &Env<'_>,
+        facts: &Facts,
+        promoted: ServerId,
+    ) -> Verdict {
         let has_hook = FENCE_HOOK.get(env.settings) > 0;
         // kingbus cannot make a server that restarts writable wait for the other fences.
         let has_restarted_writable = self.forgotten(promoted).before.is_some();
@@ -157,7 +162,7 @@ impl Fences {
     }
 
     /// Checks a write that a server other than the primary has acknowledged.
-    pub fn check_write(&self, env: &mut Env<'_>, server: ServerId, gtid: Gtid) -> Verdict {
+    pub(crate) fn check_write(&self, env: &mut Env<'_>, server: ServerId, gtid: Gtid) -> Verdict {
         let exposure = &self.servers[server.0];
         let primary = env.servers.primary;
         if env.servers[primary].mysql.logged().contains(&gtid) {
@@ -178,14 +183,14 @@ impl Fences {
     }
 }
 
-pub fn check_unfence(facts: &Facts, server: ServerId, user: &str) -> Verdict {
+pub(crate) fn check_unfence(facts: &Facts, server: ServerId, user: &str) -> Verdict {
     let is_allowed = server == facts.source || user != KINGBUS;
     require!(is_allowed, "{server} is unfenced, but is not the source");
     Ok(())
 }
 
 /// The semi-sync fence rests on the promise that a detached cluster acknowledges nothing.
-pub fn check_detached(env: &Env<'_>, node: usize) -> Verdict {
+pub(crate) fn check_detached(env: &Env<'_>, node: usize) -> Verdict {
     let applied = Index(env.oracles.state.next(node).0 - 1);
     let intents = &env.oracles.commands.behind(applied).intents;
     let is_ingesting = intents.is_detached() && env.nodes[node].link.is_some();
@@ -194,7 +199,7 @@ pub fn check_detached(env: &Env<'_>, node: usize) -> Verdict {
 }
 
 /// Checks the server that a node names as the one to write to.
-pub fn check_writer(env: &Env<'_>, facts: &Facts, status: &Status) -> Verdict {
+pub(crate) fn check_writer(env: &Env<'_>, facts: &Facts, status: &Status) -> Verdict {
     if let Some(writer) = status.writer.as_deref().map(ServerId::at) {
         let node = status.node;
         let mysql = &env.servers[writer].mysql;

@@ -8,7 +8,7 @@ use crate::oracles::Verdict;
 
 const ORACLE: &str = "only_our_channel_changes";
 
-pub fn check(env: &Env<'_>, server: ServerId, user: &str, change: &Change) -> Verdict {
+pub(crate) fn check(env: &Env<'_>, server: ServerId, user: &str, change: &Change) -> Verdict {
     if matches!(change, Change::Channel(name) if name == FOREIGN_CHANNEL)
         || env.servers[server].mysql.group.is_some()
     {

@@ -12,7 +12,7 @@ const ORACLE: &str = "outcome_is_proved";
 const DEADLINE_US: u64 = 15_000_000;
 
 /// Checks a promotion that has entered a new stage.
-pub fn check(env: &mut Env<'_>, facts: &Facts) -> Verdict {
+pub(crate) fn check(env: &mut Env<'_>, facts: &Facts) -> Verdict {
     let Facts { source, tenure, .. } = facts;
     let promotion = facts.intents.promotion.as_ref();
     let is_announced =

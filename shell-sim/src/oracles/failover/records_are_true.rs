@@ -17,7 +17,7 @@ use crate::oracles::Verdict;
 const ORACLE: &str = "records_are_true";
 
 #[derive(Default)]
-pub struct Records {
+pub(crate) struct Records {
     /// Each server's states in order, with the time at which each was last sampled or ended.
     states: PerServer<Vec<(State, u64)>>,
     /// The latest operation whose `fence` hook has succeeded for each server.
@@ -36,7 +36,7 @@ struct State {
 }
 
 /// The states that a leader can have seen.
-pub struct Evidence<'a> {
+pub(crate) struct Evidence<'a> {
     pub records: &'a Records,
     pub observations: &'a Observations,
     /// The earliest time at which it can have decided.
@@ -44,7 +44,7 @@ pub struct Evidence<'a> {
 }
 
 impl Records {
-    pub fn sample(&mut self, env: &Env<'_>) {
+    pub(crate) fn sample(&mut self, env: &Env<'_>) {
         for (host, states) in env.servers.hosts.iter().zip(&mut self.states) {
             let state = State::of(host);
             if let Some((last, until_us)) = states.last_mut() {
@@ -57,7 +57,7 @@ impl Records {
         }
     }
 
-    pub fn hook_succeeded(&mut self, hook: &Hook) {
+    pub(crate) fn hook_succeeded(&mut self, hook: &Hook) {
         if let (HookEvent::Fence, Some(from)) = (hook.event, &hook.from) {
             let latest = &mut self.fenced_by_hook[ServerId::at(&from.host).0];
             *latest = hook.operation.max(*latest);
@@ -66,7 +66,7 @@ impl Records {
 }
 
 impl Evidence<'_> {
-    pub fn check(&self, env: &Env<'_>, facts: &Facts, next: &Intents) -> Verdict {
+    pub(crate) fn check(&self, env: &Env<'_>, facts: &Facts, next: &Intents) -> Verdict {
         let old = &facts.intents;
         self.check_source(env, facts, &next.source)?;
         for demoted in &next.demoted {

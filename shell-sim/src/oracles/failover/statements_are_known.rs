@@ -6,7 +6,7 @@ use crate::models::fleet::ServerId;
 use crate::models::server::UnknownStatement;
 use crate::oracles::Violation;
 
-pub fn statements_are_known(
+pub(crate) fn statements_are_known(
     server: ServerId,
     sql: &str,
     result: Result<Option<Reply>, UnknownStatement>,

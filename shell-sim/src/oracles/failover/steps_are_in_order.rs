@@ -15,7 +15,7 @@ const ORACLE: &str = "steps_are_in_order";
 
 /// A leader's latest observation of each server.
 #[derive(Default)]
-pub struct Observations(PerServer<Seen>);
+pub(crate) struct Observations(PerServer<Seen>);
 
 /// The flags are cleared by a visit that fails.
 #[derive(Default)]
@@ -27,7 +27,7 @@ struct Seen {
 }
 
 impl Observations {
-    pub fn record(&mut self, server: ServerId, began_us: u64, result: &TaskResult) {
+    pub(crate) fn record(&mut self, server: ServerId, began_us: u64, result: &TaskResult) {
         let latest = &mut self.0[server.0];
         latest.is_writable = false;
         latest.is_locked = false;
@@ -46,7 +46,13 @@ impl Observations {
         self.0[server.0].began_us
     }
 
-    pub fn check_task(&self, env: &Env<'_>, facts: &Facts, node: usize, task: &Task) -> Verdict {
+    pub(crate) fn check_task(
+        &self,
+        env: &Env<'_>,
+        facts: &Facts,
+        node: usize,
+        task: &Task,
+    ) -> Verdict {
         let Task::Visit(server, visit) = task else {
             return Ok(());
         };
@@ -80,7 +86,7 @@ impl Observations {
     }
 
     /// Checks the proposal of `SetSource`.
-    pub fn check_decision(&self, env: &Env<'_>, facts: &Facts) -> Verdict {
+    pub(crate) fn check_decision(&self, env: &Env<'_>, facts: &Facts) -> Verdict {
         let Some(operation) = facts
             .intents
             .operation
@@ -122,7 +128,7 @@ impl Observations {
 }
 
 /// Disabling semi-sync reports success to the clients that wait, so an eviction must come first.
-pub fn check_statement(host: &Host, sql: &str) -> Verdict {
+pub(crate) fn check_statement(host: &Host, sql: &str) -> Verdict {
     if sql.ends_with("_enabled = OFF") {
         require!(
             !host.mysql.awaits_commit(APPLICATION),

@@ -11,7 +11,7 @@ use crate::oracles::Verdict;
 const ORACLE: &str = "summaries_are_true";
 
 #[derive(Default)]
-pub struct Summaries {
+pub(crate) struct Summaries {
     /// The writes that each server has acknowledged since it last became the primary.
     acknowledged: PerServer<GtidSet>,
     /// Whether the operator has named each server in a switchover.
@@ -19,15 +19,15 @@ pub struct Summaries {
 }
 
 impl Summaries {
-    pub fn acknowledged(&mut self, server: ServerId, gtid: Gtid) {
+    pub(crate) fn acknowledged(&mut self, server: ServerId, gtid: Gtid) {
         self.acknowledged[server.0].add(gtid);
     }
 
-    pub fn promoted(&mut self, server: ServerId) {
+    pub(crate) fn promoted(&mut self, server: ServerId) {
         self.acknowledged[server.0] = GtidSet::new();
     }
 
-    pub fn check(&self, env: &Env<'_>, facts: &Facts, text: &str) -> Verdict {
+    pub(crate) fn check(&self, env: &Env<'_>, facts: &Facts, text: &str) -> Verdict {
         let after = |label| text.split_once(label).expect("a summary has it").1;
         let from = ServerId::at(after(" from "));
         let to = ServerId::at(after(" to "));

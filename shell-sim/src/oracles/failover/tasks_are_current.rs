@@ -17,7 +17,7 @@ use crate::oracles::Verdict;
 const ORACLE: &str = "tasks_are_current";
 
 #[derive(Default)]
-pub struct RunningTasks {
+pub(crate) struct RunningTasks {
     nodes: PerNode<BTreeMap<u64, Running>>,
 }
 
@@ -32,14 +32,20 @@ struct Running {
 
 /// What entitles a visit to change its server.
 #[derive(Clone, Copy)]
-pub struct Authority {
+pub(crate) struct Authority {
     pub has_permit: bool,
     /// The server's restarts when the visit was planned.
     restarts: u64,
 }
 
 impl RunningTasks {
-    pub fn started(&mut self, env: &Env<'_>, node: usize, number: u64, task: &Task) -> Verdict {
+    pub(crate) fn started(
+        &mut self,
+        env: &Env<'_>,
+        node: usize,
+        number: u64,
+        task: &Task,
+    ) -> Verdict {
         let running = Running {
             task: task.clone(),
             started_us: env.now_us,
@@ -51,13 +57,19 @@ impl RunningTasks {
         Ok(())
     }
 
-    pub fn asked(&mut self, env: &Env<'_>, node: usize, number: u64) {
+    pub(crate) fn asked(&mut self, env: &Env<'_>, node: usize, number: u64) {
         if let Some(running) = self.nodes[node].get_mut(&number) {
             running.term = env.oracles.elections.last().unwrap_or_default().0;
         }
     }
 
-    pub fn permitted(&self, env: &Env<'_>, facts: &Facts, node: usize, number: u64) -> Verdict {
+    pub(crate) fn permitted(
+        &self,
+        env: &Env<'_>,
+        facts: &Facts,
+        node: usize,
+        number: u64,
+    ) -> Verdict {
         let Some(Running { task, term, .. }) = self.nodes[node].get(&number) else {
             return Ok(());
         };
@@ -76,7 +88,7 @@ impl RunningTasks {
     }
 
     /// Returns the server and the start of a visit whose result the node has to heed.
-    pub fn finished(&mut self, node: usize, number: u64) -> Option<(ServerId, u64)> {
+    pub(crate) fn finished(&mut self, node: usize, number: u64) -> Option<(ServerId, u64)> {
         let running = self.nodes[node].remove(&number)?;
         match running.task {
             Task::Visit(server, _) if running.is_current && server.host != UNRELATED_HOST => {
@@ -86,19 +98,19 @@ impl RunningTasks {
         }
     }
 
-    pub fn role_changed(&mut self, node: usize) {
+    pub(crate) fn role_changed(&mut self, node: usize) {
         for running in self.nodes[node].values_mut() {
             running.is_current = false;
         }
     }
 
-    pub fn stopped(&mut self, node: usize) {
+    pub(crate) fn stopped(&mut self, node: usize) {
         self.nodes[node].clear();
     }
 }
 
 impl Authority {
-    pub fn new(host: &Host) -> Authority {
+    pub(crate) fn new(host: &Host) -> Authority {
         Authority {
             has_permit: false,
             restarts: host.restarts,
@@ -106,7 +118,7 @@ impl Authority {
     }
 
     /// Checks a statement that a server executes.
-    pub fn check(self, host: &Host, session: SessionId, sql: &str) -> Verdict {
+    pub(crate) fn check(self, host: &Host, session: SessionId, sql: &str) -> Verdict {
         let mut verbs = "SET GLOBAL,SET PERSIST,STOP,START,CHANGE,RESET".split(',');
         // An observation detects a backup lock by stopping a channel that does not exist.
         if verbs.any(|verb| sql.starts_with(verb)) && !sql.contains("lock_check") {

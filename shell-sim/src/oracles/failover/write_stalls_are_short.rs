@@ -18,7 +18,7 @@ const QUEUED_MS_MAX: u64 = 2_500;
 const AFTERMATH_US: u64 = 12_000_000;
 
 #[derive(Default)]
-pub struct Stalls {
+pub(crate) struct Stalls {
     queued_ms: u64,
     stalled_ms: u64,
     /// Whether a fault may have prolonged the current stall.
@@ -26,7 +26,7 @@ pub struct Stalls {
 }
 
 impl Stalls {
-    pub fn tick(&mut self, env: &Env<'_>, facts: &Facts) -> Verdict {
+    pub(crate) fn tick(&mut self, env: &Env<'_>, facts: &Facts) -> Verdict {
         let primary = env.servers.primary;
         let host = &env.servers[primary];
         let is_queuing = host.is_running() && host.mysql.is_becoming_read_only();

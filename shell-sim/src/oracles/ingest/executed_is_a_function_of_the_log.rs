@@ -11,7 +11,7 @@ use crate::oracles::Violation;
 
 /// The GTID sets that nodes have reported.
 #[derive(Debug, Default)]
-pub struct Executed {
+pub(crate) struct Executed {
     /// Keyed by applied index.
     executed: BTreeMap<u64, GtidSet>,
     /// Keyed by the log's first entry and the applied index.

@@ -13,7 +13,7 @@ use crate::oracles::logs::{Copies, Logs};
 
 /// Tracks transactions acknowledged to the source.
 #[derive(Debug, Default)]
-pub struct Acknowledged {
+pub(crate) struct Acknowledged {
     /// Acknowledged transactions that no node has applied yet, each with the entries that were
     /// durable at the time. They are checked once their entries are known.
     unapplied: BTreeMap<Gtid, Copies>,

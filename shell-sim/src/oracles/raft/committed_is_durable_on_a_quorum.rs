@@ -9,7 +9,7 @@ use crate::oracles::logs::Logs;
 
 /// The highest index that is known to be committed.
 #[derive(Debug, Default)]
-pub struct Committed {
+pub(crate) struct Committed {
     pub(crate) last: u64,
 }
 

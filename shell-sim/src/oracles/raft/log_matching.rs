@@ -9,7 +9,7 @@ use crate::oracles::{Violation, number};
 
 /// Every entry that was ever written.
 #[derive(Debug, Default)]
-pub struct LogMatching {
+pub(crate) struct LogMatching {
     /// Maps index and term to the body's checksum and the previous entry's term.
     entries: BTreeMap<(u64, u64), (u32, u64)>,
     /// Entries written only by a sole voter, with that node.

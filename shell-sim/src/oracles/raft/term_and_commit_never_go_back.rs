@@ -11,7 +11,7 @@ use crate::oracles::logs::Logs;
 
 /// The values that each node last reported.
 #[derive(Debug, Default)]
-pub struct TermAndCommit {
+pub(crate) struct TermAndCommit {
     /// Maps a node to its incarnation, term, commit index and applied index.
     last: BTreeMap<u64, (u64, u64, u64, u64)>,
 }

@@ -10,7 +10,7 @@ use crate::engine::SimulatedStream;
 use crate::oracles::{Verdict, Violation};
 
 #[derive(Default)]
-pub struct Directories {
+pub(crate) struct Directories {
     /// The copies whose deletion has begun.
     deleted: BTreeSet<CopyId>,
     /// The copies from which a recovery continues their streams. They are closed for that.
@@ -19,7 +19,7 @@ pub struct Directories {
 
 impl Directories {
     /// Checks an action when a host that has the copies `present` decides on it.
-    pub fn check(
+    pub(crate) fn check(
         &mut self,
         action: &Action,
         present: &BTreeMap<CopyId, CopyState>,

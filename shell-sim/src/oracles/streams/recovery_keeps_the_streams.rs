@@ -6,7 +6,7 @@ use kingbus_host::recovery::{Outcome, RecoveryPlan};
 use crate::engine::{SimulatedStream, node_index};
 use crate::oracles::{Verdict, Violation};
 
-pub fn check_plan(plan: &RecoveryPlan, stream: &SimulatedStream) -> Verdict {
+pub(crate) fn check_plan(plan: &RecoveryPlan, stream: &SimulatedStream) -> Verdict {
     let id = stream.facts.id;
     let planned = plan.streams.iter().find(|planned| planned.id == id);
     let problem = match planned.map(|planned| planned.outcome) {

@@ -10,7 +10,7 @@ use crate::oracles::{Verdict, Violation};
 /// A healthy stream acknowledges a commit within this time, even across a leadership transfer.
 const STALL_US_MAX: u64 = 1_300_000;
 
-pub struct Isolation {
+pub(crate) struct Isolation {
     /// The latest term and its leader.
     leader: Option<(u64, usize)>,
     offered_to: Option<NodeId>,
@@ -21,7 +21,7 @@ pub struct Isolation {
 }
 
 impl Isolation {
-    pub fn new(now_us: u64) -> Isolation {
+    pub(crate) fn new(now_us: u64) -> Isolation {
         Isolation {
             leader: None,
             offered_to: None,
@@ -32,11 +32,16 @@ impl Isolation {
     }
 
     /// Records that the balancer moves the leadership.
-    pub fn offered(&mut self, to: NodeId) {
+    pub(crate) fn offered(&mut self, to: NodeId) {
         self.offered_to = Some(to);
     }
 
-    pub fn check(&mut self, now_us: u64, leader: Option<(u64, usize)>, source: &Source) -> Verdict {
+    pub(crate) fn check(
+        &mut self,
+        now_us: u64,
+        leader: Option<(u64, usize)>,
+        source: &Source,
+    ) -> Verdict {
         let before = std::mem::replace(&mut self.leader, leader);
         if before.is_some()
             && before != leader

@@ -11,7 +11,7 @@ use crate::engine::{SimulatedStream, node_id, node_index};
 use crate::oracles::{Verdict, Violation};
 
 #[derive(Default)]
-pub struct StreamRequests {
+pub(crate) struct StreamRequests {
     /// Oldest first, each with whether it was confirmed.
     requests: Vec<(RegistryChange, bool)>,
     /// Whether the cluster has had a reason to move streams by itself.
@@ -21,7 +21,7 @@ pub struct StreamRequests {
 }
 
 /// Checks a stream at the moment when the registry drops its initial source.
-pub fn check_founded(stream: &SimulatedStream) -> Verdict {
+pub(crate) fn check_founded(stream: &SimulatedStream) -> Verdict {
     if stream
         .oracles
         .commands
@@ -37,17 +37,17 @@ pub fn check_founded(stream: &SimulatedStream) -> Verdict {
 
 impl StreamRequests {
     /// Records a request, and returns its number.
-    pub fn sent(&mut self, change: RegistryChange) -> usize {
+    pub(crate) fn sent(&mut self, change: RegistryChange) -> usize {
         self.requests.push((change, false));
         self.requests.len() - 1
     }
 
-    pub fn answered(&mut self, number: usize, is_confirmed: bool) {
+    pub(crate) fn answered(&mut self, number: usize, is_confirmed: bool) {
         self.requests[number].1 = is_confirmed;
     }
 
     /// Describes a stream that is not as the operator wants it.
-    pub fn pending(
+    pub(crate) fn pending(
         &self,
         registry: &Registry,
         streams: &[&SimulatedStream],

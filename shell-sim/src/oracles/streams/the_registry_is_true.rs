@@ -11,7 +11,7 @@ use crate::engine::{SimulatedStream, node_id};
 use crate::oracles::{Oracles, Verdict, Violation};
 
 /// Checks an action when a host with this registry decides on it.
-pub fn check_action<'a>(
+pub(crate) fn check_action<'a>(
     action: &Action,
     registry: &Registry,
     cluster_version: Option<Version>,
@@ -71,7 +71,7 @@ fn is_known_to_quorum(ids: &[NodeId], voters: &[NodeId], oracles: &Oracles) -> b
 }
 
 /// Checks the registry after a change of a stream.
-pub fn check_applied(
+pub(crate) fn check_applied(
     change: &StreamChange,
     registry: &Registry,
     stream: &SimulatedStream,
@@ -96,7 +96,7 @@ pub fn check_applied(
 }
 
 /// Checks a host's registry file after it has been written.
-pub fn check_file(written: &Saved, read: &Saved) -> Verdict {
+pub(crate) fn check_file(written: &Saved, read: &Saved) -> Verdict {
     if written != read {
         return wrong(
             StreamId::DEFAULT,

@@ -17,7 +17,7 @@ use crate::oracles::{
 };
 
 #[derive(Default)]
-pub struct Archivers {
+pub(crate) struct Archivers {
     nodes: PerNode<NodeArchiver>,
 }
 
@@ -52,7 +52,7 @@ impl Workload for Archivers {
 
 impl Archivers {
     /// Returns a node's applied index when it last received the result of a verification.
-    pub fn verified_at(&self, node: usize) -> Index {
+    pub(crate) fn verified_at(&self, node: usize) -> Index {
         self.nodes[node].verified_at
     }
 

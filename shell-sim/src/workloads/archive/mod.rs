@@ -8,7 +8,7 @@ mod store;
 
 use kingbus_node::config::REQUEST_MS_MAX;
 
-pub use self::archiver::Archivers;
+pub(crate) use self::archiver::Archivers;
 use super::Registration;
 use crate::engine::Env;
 use crate::engine::probe::Rate;
@@ -29,7 +29,7 @@ const LISTING_MS: Setting = Setting {
     max: 600_000,
 };
 
-pub const WORKLOAD: Registration = Registration {
+pub(crate) const WORKLOAD: Registration = Registration {
     settings: &[HANG_MS, LISTING_MS],
     faults: Some(FaultSyntax::of::<ArchiveFault>().enabled_by("archiver_ms")),
     probes: &[

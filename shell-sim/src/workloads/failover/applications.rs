@@ -43,7 +43,7 @@ impl Workload for Applications {
 }
 
 impl Applications {
-    pub fn new(seed: u64) -> Applications {
+    pub(crate) fn new(seed: u64) -> Applications {
         Applications {
             clients: Default::default(),
             waiting: BTreeMap::new(),
@@ -54,7 +54,7 @@ impl Applications {
         }
     }
 
-    pub fn tick(&mut self, env: &mut Env<'_>) -> Verdict {
+    pub(crate) fn tick(&mut self, env: &mut Env<'_>) -> Verdict {
         self.waiting.retain(|&(server, session), deadline_us| {
             let host = &mut env.servers[server];
             if env.now_us > *deadline_us && host.is_running() && CANCELS.get(env.settings) > 0 {

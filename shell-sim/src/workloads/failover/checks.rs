@@ -220,21 +220,21 @@ impl Workload for Checks {
 }
 
 impl Checks {
-    pub fn source(&self) -> ServerId {
+    pub(crate) fn source(&self) -> ServerId {
         self.facts.source
     }
 
-    pub fn intents(&self) -> &Intents {
+    pub(crate) fn intents(&self) -> &Intents {
         &self.facts.intents
     }
 
     /// Whether the faults are over, including hooks and transactions that have outlasted their phase.
-    pub fn is_healed(&self, env: &Env<'_>) -> bool {
+    pub(crate) fn is_healed(&self, env: &Env<'_>) -> bool {
         env.timeline.is_healed() && env.now_us > self.facts.disturbed_us
     }
 
     /// Whether the primary has been the source, without a fault or operation, long enough to be noticed.
-    pub fn is_steady(&self, env: &Env<'_>) -> bool {
+    pub(crate) fn is_steady(&self, env: &Env<'_>) -> bool {
         let Facts {
             intents,
             tenure,
@@ -247,35 +247,35 @@ impl Checks {
         is_calm && is_noticed && is_streaming && env.servers[self.facts.source].mysql.is_writable()
     }
 
-    pub fn has_converged(&self) -> bool {
+    pub(crate) fn has_converged(&self) -> bool {
         self.convergence.is_reached()
     }
 
-    pub fn has_primary_restarted(&self) -> bool {
+    pub(crate) fn has_primary_restarted(&self) -> bool {
         self.facts.tenure.has_restarted
     }
 
-    pub fn disturb(&mut self, env: &mut Env<'_>, ms: u64) -> Verdict {
+    pub(crate) fn disturb(&mut self, env: &mut Env<'_>, ms: u64) -> Verdict {
         self.facts.disturbed_us = self.facts.disturbed_us.max(env.now_us + ms * 1_000);
         Ok(())
     }
 
-    pub fn forced(&mut self, _: &mut Env<'_>) -> Verdict {
+    pub(crate) fn forced(&mut self, _: &mut Env<'_>) -> Verdict {
         self.facts.tenure.is_forced = true;
         Ok(())
     }
 
-    pub fn named(&mut self, server: ServerId) -> Verdict {
+    pub(crate) fn named(&mut self, server: ServerId) -> Verdict {
         self.summaries.was_named[server.0] = true;
         Ok(())
     }
 
-    pub fn hook_skipped(&mut self, env: &mut Env<'_>) -> Verdict {
+    pub(crate) fn hook_skipped(&mut self, env: &mut Env<'_>) -> Verdict {
         self.hooks.skipped(env);
         Ok(())
     }
 
-    pub fn hook_ended(&mut self, env: &mut Env<'_>, hook: &Hook, is_ok: bool) -> Verdict {
+    pub(crate) fn hook_ended(&mut self, env: &mut Env<'_>, hook: &Hook, is_ok: bool) -> Verdict {
         if is_ok && hook.event == HookEvent::Before {
             self.fences.operation_started(env, &self.facts);
         }
@@ -286,29 +286,34 @@ impl Checks {
         self.changes(env)
     }
 
-    pub fn tick(&mut self, env: &mut Env<'_>) -> Verdict {
+    pub(crate) fn tick(&mut self, env: &mut Env<'_>) -> Verdict {
         self.facts.tick(env);
         self.writes.tick(env, &self.facts);
         self.fences.tick(env, &self.facts)?;
         self.stalls.tick(env, &self.facts)
     }
 
-    pub fn promoted_by_dba(&mut self, env: &mut Env<'_>, server: ServerId) -> Verdict {
+    pub(crate) fn promoted_by_dba(&mut self, env: &mut Env<'_>, server: ServerId) -> Verdict {
         self.is_promotion_unnoticed = true;
         self.set_primary(env, server)
     }
 
     /// Whether kingbus has yet to follow or fence a server that a DBA has made writable.
-    pub fn has_unnoticed_writer(&self) -> bool {
+    pub(crate) fn has_unnoticed_writer(&self) -> bool {
         self.is_promotion_unnoticed || self.fences.is_any_lifted()
     }
 
-    pub fn fence_lifted(&mut self, env: &mut Env<'_>, server: ServerId) -> Verdict {
+    pub(crate) fn fence_lifted(&mut self, env: &mut Env<'_>, server: ServerId) -> Verdict {
         self.fences.lifted(env, server);
         Ok(())
     }
 
-    pub fn restarted(&mut self, env: &mut Env<'_>, server: ServerId, was_fenced: bool) -> Verdict {
+    pub(crate) fn restarted(
+        &mut self,
+        env: &mut Env<'_>,
+        server: ServerId,
+        was_fenced: bool,
+    ) -> Verdict {
         env.note(Note::Text(format!("{server} restarts")));
         self.facts.tenure.has_restarted |= server == env.servers.primary;
         if was_fenced {
@@ -318,7 +323,12 @@ impl Checks {
     }
 
     /// Checks a commit that a server has acknowledged to an application.
-    pub fn acknowledged(&mut self, env: &mut Env<'_>, server: ServerId, gtid: Gtid) -> Verdict {
+    pub(crate) fn acknowledged(
+        &mut self,
+        env: &mut Env<'_>,
+        server: ServerId,
+        gtid: Gtid,
+    ) -> Verdict {
         if !self.fences.forgotten(server).covers(gtid) {
             self.summaries.acknowledged(server, gtid);
         }
@@ -330,7 +340,7 @@ impl Checks {
     }
 
     /// Checks what statements have changed on the servers.
-    pub fn changes(&mut self, env: &mut Env<'_>) -> Verdict {
+    pub(crate) fn changes(&mut self, env: &mut Env<'_>) -> Verdict {
         self.records.sample(env);
         for server in env.servers.ids() {
             let fence = env.servers[server].mysql.options.version.fence_variable();
@@ -353,7 +363,7 @@ impl Checks {
         Ok(())
     }
 
-    pub fn set_primary(&mut self, env: &mut Env<'_>, server: ServerId) -> Verdict {
+    pub(crate) fn set_primary(&mut self, env: &mut Env<'_>, server: ServerId) -> Verdict {
         env.note(Note::Text(format!("{server} is the primary")));
         env.servers.primary = server;
         env.sources.return_to(server.0 as u64 + 1);

@@ -35,25 +35,25 @@ pub(super) struct Logins {
 impl Workload for Logins {}
 
 impl Route {
-    pub fn new(env: &Env<'_>, node: usize, host: &str) -> Route {
+    pub(crate) fn new(env: &Env<'_>, node: usize, host: &str) -> Route {
         Route {
             process: env.process(node),
             server: ServerId::at(host),
         }
     }
 
-    pub fn is_open(self, env: &Env<'_>) -> bool {
+    pub(crate) fn is_open(self, env: &Env<'_>) -> bool {
         env.servers[self.server].answers(env.machine_of(self.process.node))
     }
 
     /// Continues on the server's host.
-    pub fn send<W: Workload>(self, env: &mut Env<'_>, act: impl Callback<W>) {
+    pub(crate) fn send<W: Workload>(self, env: &mut Env<'_>, act: impl Callback<W>) {
         let arrive = move |this: &mut W, env: &mut Env<'_>| self.arrive(this, env, act);
         env.send(self.process.node, Channel::ToSource, LATENCY_US, arrive);
     }
 
     /// Continues in the node's process.
-    pub fn reply<W: Workload>(self, env: &mut Env<'_>, act: impl Callback<W>) -> Verdict {
+    pub(crate) fn reply<W: Workload>(self, env: &mut Env<'_>, act: impl Callback<W>) -> Verdict {
         let machine = env.machine_of(self.process.node);
         if env.servers[self.server].suffers(Outage::CutFromMachine(machine)) {
             at_next_tick(env, move |_: &mut W, env| self.reply(env, act));
@@ -64,7 +64,7 @@ impl Route {
     }
 
     /// Logs in, and continues on the server's host. During a backoff, only `pings` reveals a dead server.
-    pub fn log_in<W: Workload>(
+    pub(crate) fn log_in<W: Workload>(
         self,
         env: &mut Env<'_>,
         pings: bool,
@@ -85,7 +85,7 @@ impl Route {
         });
     }
 
-    pub fn close(self, env: &mut Env<'_>, session: Option<SessionId>) {
+    pub(crate) fn close(self, env: &mut Env<'_>, session: Option<SessionId>) {
         let Some(session) = session else { return };
         self.send(env, move |_: &mut Logins, env| {
             env.servers[self.server].mysql.disconnect(session);

@@ -128,7 +128,7 @@ syntax! {
 }
 
 impl Which {
-    pub fn resolve(self, env: &Env<'_>) -> ServerId {
+    pub(crate) fn resolve(self, env: &Env<'_>) -> ServerId {
         let count = SERVERS.get(env.settings);
         match self {
             Which::Primary => env.servers.primary,

@@ -28,7 +28,7 @@ pub(super) fn start(env: &mut Env<'_>, id: TaskId, hook: Hook) {
 }
 
 impl Hooks {
-    pub fn new(seed: u64) -> Hooks {
+    pub(crate) fn new(seed: u64) -> Hooks {
         let rng = Rng::new(seed, "hooks", 0);
         Hooks { rng }
     }

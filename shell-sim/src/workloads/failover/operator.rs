@@ -55,7 +55,7 @@ impl Workload for Operator {
 }
 
 impl Operator {
-    pub fn is_done(&self, env: &Env<'_>) -> bool {
+    pub(crate) fn is_done(&self, env: &Env<'_>) -> bool {
         self.configured > env.servers.hosts.len()
     }
 

@@ -79,7 +79,7 @@ impl Workload for Receivers {
 }
 
 impl Receivers {
-    pub fn tick(&mut self, env: &mut Env<'_>) -> Verdict {
+    pub(crate) fn tick(&mut self, env: &mut Env<'_>) -> Verdict {
         self.connected.retain(|(server, name), receiver| {
             let mut channels = env.servers[*server].mysql.channels.iter();
             let at = channels.position(|channel| channel.name == *name && channel.is_connected);

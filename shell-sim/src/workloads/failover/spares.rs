@@ -27,7 +27,13 @@ pub(super) struct Spare {
 }
 
 impl Spares {
-    pub fn carry_out(&mut self, env: &mut Env<'_>, node: usize, id: SpareId, order: &SpareOrder) {
+    pub(crate) fn carry_out(
+        &mut self,
+        env: &mut Env<'_>,
+        node: usize,
+        id: SpareId,
+        order: &SpareOrder,
+    ) {
         match order {
             SpareOrder::Open(definition) => {
                 self.all.insert((node, id), None);
@@ -45,13 +51,13 @@ impl Spares {
         }
     }
 
-    pub fn take(&mut self, node: usize, id: SpareId) -> Option<Spare> {
+    pub(crate) fn take(&mut self, node: usize, id: SpareId) -> Option<Spare> {
         self.all
             .remove(&(node, id))
             .expect("a spare is given up once")
     }
 
-    pub fn close_all(&mut self, env: &mut Env<'_>, node: usize) {
+    pub(crate) fn close_all(&mut self, env: &mut Env<'_>, node: usize) {
         let own = self.all.extract_if(.., |(owner, _), _| *owner == node);
         for spare in own.filter_map(|(_, spare)| spare) {
             spare.route.close(env, Some(spare.session));
@@ -59,7 +65,12 @@ impl Spares {
     }
 
     /// Checks the result of a leader's attempt to connect.
-    pub fn check_attempt(&mut self, env: &Env<'_>, route: Route, is_locked_out: bool) -> Verdict {
+    pub(crate) fn check_attempt(
+        &mut self,
+        env: &Env<'_>,
+        route: Route,
+        is_locked_out: bool,
+    ) -> Verdict {
         let node = route.process.node;
         let mysql = &env.servers[route.server].mysql;
         let is_usable = |spare: &Spare| spare.route == route && mysql.is_connected(spare.session);

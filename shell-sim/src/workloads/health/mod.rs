@@ -6,7 +6,7 @@ mod reports;
 
 use super::Registration;
 
-pub const WORKLOAD: Registration = Registration::new(|env| {
+pub(crate) const WORKLOAD: Registration = Registration::new(|env| {
     env.add_workload(availability::Availability::default());
     env.add_workload(reports::Reports::default());
     if env.settings.rests > 0 {

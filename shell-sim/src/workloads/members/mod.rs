@@ -21,7 +21,7 @@ use crate::oracles::{
 };
 use crate::schedule::{Change, Fault, Hardware, Target, What};
 
-pub const WORKLOAD: Registration = Registration::new(|env| {
+pub(crate) const WORKLOAD: Registration = Registration::new(|env| {
     env.add_workload(Membership {
         applied: env.oracles.members.last().clone(),
         ..Membership::default()

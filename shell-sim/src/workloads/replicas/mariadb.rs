@@ -9,7 +9,7 @@ use crate::oracles::{Verdict, check_unknown_position};
 
 impl Replicas {
     /// Gives a replica all that the source has.
-    pub fn read_ahead(&mut self, env: &mut Env<'_>, number: u64) -> Verdict {
+    pub(crate) fn read_ahead(&mut self, env: &mut Env<'_>, number: u64) -> Verdict {
         let Some(replica) = self
             .replicas
             .iter()

@@ -21,7 +21,7 @@ use crate::oracles::{
 };
 use crate::schedule::{Fault, Moment, What};
 
-pub const WORKLOAD: Registration = Registration::new(|env| {
+pub(crate) const WORKLOAD: Registration = Registration::new(|env| {
     let models = (1..=env.settings.replicas)
         .map(|number| Replica::new(env.seed, number, env.settings, env.sources.primary()));
     env.add_workload(Replicas {
@@ -42,7 +42,7 @@ const RETRY_US: u64 = 60_000;
 const END_OF_FILE: &str = "end of file";
 
 #[derive(Default)]
-pub struct Replicas {
+pub(crate) struct Replicas {
     replicas: Vec<Replica>,
     /// The connections that are open on each node's side, with their replicas.
     accepted: PerNode<BTreeMap<ReplicaId, usize>>,
@@ -175,7 +175,7 @@ impl Workload for Replicas {
 
 impl Replicas {
     /// Returns what the replicas need that have been connected to a node since `since_us`.
-    pub fn pins(&self, env: &Env<'_>, node: usize, since_us: u64) -> Vec<Pin> {
+    pub(crate) fn pins(&self, env: &Env<'_>, node: usize, since_us: u64) -> Vec<Pin> {
         let history = &env.oracles.history;
         let pin = |replica: &Replica| {
             let conn = replica.conn.as_ref()?;

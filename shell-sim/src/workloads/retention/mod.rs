@@ -21,7 +21,7 @@ use crate::engine::{AppliedEntry, Env, PerNode, Workload, refusal};
 use crate::oracles::{PurgeRequests, Verdict, is_beyond_limits, recent_binlog_is_retained};
 use crate::schedule::{Fault, What};
 
-pub const WORKLOAD: Registration = Registration::new(|env| {
+pub(crate) const WORKLOAD: Registration = Registration::new(|env| {
     env.add_workload(Retention::default());
     if env.settings.retain_s > 0 {
         env.after(FIRST_ATTEMPT_US, Retention::set_period);

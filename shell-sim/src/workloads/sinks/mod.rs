@@ -57,7 +57,7 @@ const TIMEOUT_MS: Setting = Setting {
 };
 const NAME: &str = "copy";
 
-pub const WORKLOAD: Registration = Registration {
+pub(crate) const WORKLOAD: Registration = Registration {
     settings: &[SINK, IRREGULAR_PPM, CHANGES_PPM, TIMEOUT_MS],
     faults: Some(FaultSyntax::of::<SinkFault>().enabled_by(SINK.name)),
     probes: &[

@@ -212,7 +212,7 @@ pub(super) fn stream_failed(env: &mut Env<'_>, node: usize, failure: Failure) ->
 }
 
 /// Gives a node one chunk after another, for as long as it keeps the connection.
-pub fn give_chunks(env: &mut Env<'_>, node: usize, epoch: Epoch) -> Verdict {
+pub(crate) fn give_chunks(env: &mut Env<'_>, node: usize, epoch: Epoch) -> Verdict {
     while let Some(link) = current(&mut env.nodes[node].link, epoch)
         && let Some((seq, body)) = link.chunk()
     {

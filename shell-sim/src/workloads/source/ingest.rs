@@ -17,7 +17,7 @@ use crate::oracles::{
 const FAR_US: u64 = 25_000;
 
 /// Draws the one-way latency between a node and a source.
-pub fn source_latency_us(env: &mut Env<'_>, node: usize) -> u64 {
+pub(crate) fn source_latency_us(env: &mut Env<'_>, node: usize) -> u64 {
     let longest = env.settings.client_us_max.max(20);
     let near = env.settings.near;
     let is_far = near > 0 && near != node as u64 + 1;
@@ -25,7 +25,7 @@ pub fn source_latency_us(env: &mut Env<'_>, node: usize) -> u64 {
 }
 
 /// Checks a node's decision to connect, and opens its link to the source with this number.
-pub fn open_link(env: &mut Env<'_>, node: usize, epoch: Epoch, source: u64) -> Verdict {
+pub(crate) fn open_link(env: &mut Env<'_>, node: usize, epoch: Epoch, source: u64) -> Verdict {
     let process = &env.nodes[node].process;
     check_refusal_persists(node, process.has_refused_source)?;
     // No node can detect that it was paused immediately after the confirmation.
@@ -47,7 +47,7 @@ pub fn open_link(env: &mut Env<'_>, node: usize, epoch: Epoch, source: u64) -> V
 }
 
 /// Closes a node's link if it has this epoch, and returns whether it did.
-pub fn close_link(env: &mut Env<'_>, node: usize, epoch: Epoch) -> bool {
+pub(crate) fn close_link(env: &mut Env<'_>, node: usize, epoch: Epoch) -> bool {
     let was_open = env.nodes[node]
         .link
         .take_if(|link| link.epoch == epoch)
@@ -62,12 +62,12 @@ pub fn close_link(env: &mut Env<'_>, node: usize, epoch: Epoch) -> bool {
 }
 
 /// Returns the connection if it has this epoch.
-pub fn current(link: &mut Option<Link>, epoch: Epoch) -> Option<&mut Link> {
+pub(crate) fn current(link: &mut Option<Link>, epoch: Epoch) -> Option<&mut Link> {
     link.as_mut().filter(|link| link.epoch == epoch)
 }
 
 /// Records where a store without binlog may start on this source, given what the operator asked for.
-pub fn permit_start(env: &mut Env<'_>, facts: &SourceFacts) {
+pub(crate) fn permit_start(env: &mut Env<'_>, facts: &SourceFacts) {
     let settings = env.settings;
     let history = &mut env.oracles.history;
     if settings.begin_now > 0 {
@@ -79,7 +79,7 @@ pub fn permit_start(env: &mut Env<'_>, facts: &SourceFacts) {
     }
 }
 
-pub fn give_chunk(env: &mut Env<'_>, node: usize, seq: u64, body: Bytes) -> Verdict {
+pub(crate) fn give_chunk(env: &mut Env<'_>, node: usize, seq: u64, body: Bytes) -> Verdict {
     let link = env.nodes[node].link.as_mut().expect("it brought the chunk");
     let chunk = Chunk::parse(&body).map_err(|error| the_source_is_understood(error.to_string()))?;
     if let Some(wire) = &mut link.wire {
@@ -102,7 +102,7 @@ pub fn give_chunk(env: &mut Env<'_>, node: usize, seq: u64, body: Bytes) -> Verd
 }
 
 /// Checks a node's acknowledgement of the transactions before `before`, at the moment when it is sent.
-pub fn check_acknowledgement(env: &mut Env<'_>, history: usize, before: usize) -> Verdict {
+pub(crate) fn check_acknowledgement(env: &mut Env<'_>, history: usize, before: usize) -> Verdict {
     let last = &env.sources.history(history).transactions()[before.saturating_sub(1)..before];
     env.oracles.source_acknowledges(last, false).map(drop)
 }

@@ -2,7 +2,7 @@
 
 mod connection;
 mod dump;
-pub mod ingest;
+pub(crate) mod ingest;
 mod late_inputs;
 mod lease;
 mod operator;
@@ -10,10 +10,10 @@ mod servers;
 mod spares;
 mod wire;
 
-pub use self::dump::give_chunks;
+pub(crate) use self::dump::give_chunks;
 use super::Registration;
 
-pub const WORKLOAD: Registration = Registration::new(|env| {
+pub(crate) const WORKLOAD: Registration = Registration::new(|env| {
     if super::failover::SERVERS.get(env.settings) > 0 {
         return;
     }

@@ -69,7 +69,7 @@ pub(super) fn profile(schedule: &mut Schedule, rng: &mut Rng) {
 }
 
 /// Turns a failover schedule into one for a named stream, which moves at the steps of the failover.
-pub fn run_in_a_moving_stream(schedule: &mut Schedule, rng: &mut Rng) {
+pub(crate) fn run_in_a_moving_stream(schedule: &mut Schedule, rng: &mut Rng) {
     schedule.nodes = 4;
     STREAMS.set(&mut schedule.settings, 1);
     FAILOVER_STREAM.set(&mut schedule.settings, 1);

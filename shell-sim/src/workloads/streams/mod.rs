@@ -14,7 +14,7 @@ use kingbus_base::types::StreamId;
 use kingbus_log::members::MemberChange;
 
 use self::faults::StreamFault;
-pub use self::generate::run_in_a_moving_stream;
+pub(crate) use self::generate::run_in_a_moving_stream;
 use super::Registration;
 use super::failover::FAILOVER_STREAM;
 use crate::engine::probe::Rate;
@@ -57,7 +57,7 @@ const BUSY_MS_MAX: Setting = Setting {
     max: 12_000,
 };
 
-pub const WORKLOAD: Registration = Registration {
+pub(crate) const WORKLOAD: Registration = Registration {
     settings: &[STREAMS, ZONES, OPEN_FAULT_PPM, LOST_REGISTRY, BUSY_MS_MAX],
     faults: Some(FaultSyntax::of::<StreamFault>().enabled_by(STREAMS.name)),
     probes: &[
@@ -108,12 +108,12 @@ fn start(env: &mut Env<'_>) {
 }
 
 /// Whether streams are created with their source. The failover workload configures its own.
-pub fn has_initial_source(env: &Env<'_>) -> bool {
+pub(crate) fn has_initial_source(env: &Env<'_>) -> bool {
     FAILOVER_STREAM.get(env.settings) == 0
 }
 
 /// Whether a node's admin port refuses a membership change because of a stream.
-pub fn refuses_removal(env: &mut Env<'_>, node: usize, changes: &[MemberChange]) -> bool {
+pub(crate) fn refuses_removal(env: &mut Env<'_>, node: usize, changes: &[MemberChange]) -> bool {
     let view = env
         .workload::<hosts::Hosts>()
         .and_then(|hosts| hosts.view(env.machine_of(node)));

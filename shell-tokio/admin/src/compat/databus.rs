@@ -12,7 +12,7 @@ use crate::server::signature::{Documented, Reply};
 /// A table in Databus's source list.
 #[derive(Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct LogicalSource {
+pub(crate) struct LogicalSource {
     /// `DATABASE.TABLE`.
     name: String,
     /// The table's position in this list, starting at 1.
@@ -23,7 +23,7 @@ pub struct LogicalSource {
 #[derive(Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
-pub struct InboundTotals {
+pub(crate) struct InboundTotals {
     /// SCN of the last transaction.
     max_scn: Scn,
     /// SCN of the first retained transaction.

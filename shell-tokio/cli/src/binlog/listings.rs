@@ -42,12 +42,12 @@ impl BinlogsCommand {
 }
 
 /// Starts an operation and waits for it to finish. Returns its result text, or its error.
-pub fn run_operation(client: &Client, start: &Request<Operation>) -> Result<String> {
+pub(crate) fn run_operation(client: &Client, start: &Request<Operation>) -> Result<String> {
     watch_operation(client, start, &|| {})
 }
 
 /// Like [`run_operation`], and calls `progress` for as long as it waits.
-pub fn watch_operation(
+pub(crate) fn watch_operation(
     client: &Client,
     start: &Request<Operation>,
     progress: &dyn Fn(),

@@ -21,7 +21,7 @@ use crate::terminal::output::{done, in_own_stream, is_json, message, pretty, say
 
 /// Subcommands of `kingbus retention`.
 #[derive(Debug, Subcommand)]
-pub enum RetentionCommand {
+pub(crate) enum RetentionCommand {
     /// Show the retention limits
     Show(ScopeArgs),
     /// Change retention limits on all nodes. Limits that are not given keep their values
@@ -45,7 +45,7 @@ pub enum RetentionCommand {
 /// The limits to change. Whole binlog files that exceed any limit are purged.
 #[derive(Debug, Args)]
 #[group(required = true, multiple = true)]
-pub struct LimitArgs {
+pub(crate) struct LimitArgs {
     /// Retain this much binlog, such as 100GB or 80%; none removes the limit
     #[arg(long, value_name = "SIZE")]
     size: Option<String>,
@@ -65,7 +65,7 @@ pub struct LimitArgs {
 
 impl RetentionCommand {
     /// Runs the command. The error is a message for the user.
-    pub fn run(self) -> Result<()> {
+    pub(crate) fn run(self) -> Result<()> {
         match self {
             RetentionCommand::Show(scope) if scope.all_streams => show_all(&scope),
             RetentionCommand::Show(ScopeArgs { node, .. }) => {

@@ -16,7 +16,7 @@ use crate::status::text::table;
 use crate::terminal::output::{done, message, response};
 
 #[derive(Debug, Subcommand)]
-pub enum ConsumersCommand {
+pub(crate) enum ConsumersCommand {
     /// List the consumers, with their position and lag in transactions
     List(NodeArgs),
     /// Store a consumer's position. The binlog after it is retained
@@ -59,7 +59,7 @@ pub enum ConsumersCommand {
 
 impl ConsumersCommand {
     /// Runs the command. The error is a message for the user.
-    pub fn run(self) -> Result<()> {
+    pub(crate) fn run(self) -> Result<()> {
         match self {
             ConsumersCommand::List(node) => response(
                 node.client()?.call(&endpoints::CONSUMERS)?,

@@ -41,7 +41,7 @@ pub(crate) struct HistoryArgs {
 }
 
 #[derive(Debug, Subcommand)]
-pub enum RowIndexCommand {
+pub(crate) enum RowIndexCommand {
     /// Show the indexed tables, and the size and lag of this node's index
     Show(NodeArgs),
     /// Choose the tables to index. Every node then rebuilds its index
@@ -153,7 +153,7 @@ fn change(change: &RowChange) -> String {
 }
 
 impl RowIndexCommand {
-    pub fn run(self) -> Result<()> {
+    pub(crate) fn run(self) -> Result<()> {
         match self {
             RowIndexCommand::Show(node) => response(
                 node.client()?.call(&endpoints::ROW_INDEX)?,

@@ -17,7 +17,7 @@ use crate::source::tls_args::TlsArgs;
 use crate::terminal::output::{message, response};
 
 #[derive(Debug, Subcommand)]
-pub enum QueryServerCommand {
+pub(crate) enum QueryServerCommand {
     /// Show the query server with its health and lag
     Show(NodeArgs),
     /// Log in to a server, and make it the query server
@@ -27,7 +27,7 @@ pub enum QueryServerCommand {
 }
 
 #[derive(Debug, Args)]
-pub struct SetArgs {
+pub(crate) struct SetArgs {
     #[command(flatten)]
     node: NodeArgs,
     /// Host name or IP address, preferably of a replica
@@ -53,7 +53,7 @@ pub struct SetArgs {
 }
 
 impl QueryServerCommand {
-    pub fn run(self) -> Result<()> {
+    pub(crate) fn run(self) -> Result<()> {
         match self {
             QueryServerCommand::Show(node) => response(
                 node.client()?.call(&endpoints::QUERY_SERVER)?,

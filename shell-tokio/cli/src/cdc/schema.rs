@@ -12,7 +12,7 @@ use crate::status::text::table;
 use crate::terminal::output::{is_json, json_only, message, response, show};
 
 #[derive(Debug, Subcommand)]
-pub enum SchemaCommand {
+pub(crate) enum SchemaCommand {
     /// List the tracked tables, with their columns and types
     Show(NodeArgs),
     /// Print the Avro schema that a sink registers for a table
@@ -26,7 +26,7 @@ pub enum SchemaCommand {
 }
 
 #[derive(Debug, Args)]
-pub struct AvroArgs {
+pub(crate) struct AvroArgs {
     /// The table
     #[arg(value_name = "DB.TABLE")]
     table: String,
@@ -45,7 +45,7 @@ pub struct AvroArgs {
 
 impl SchemaCommand {
     /// Runs the command. The error is a message for the user.
-    pub fn run(self) -> Result<()> {
+    pub(crate) fn run(self) -> Result<()> {
         match self {
             SchemaCommand::Show(node) => response(
                 node.client()?

@@ -24,7 +24,7 @@ const CONCURRENT_REQUESTS_MAX: usize = 8;
 
 /// The options that select one stream or all of them.
 #[derive(Debug, Args)]
-pub struct ScopeArgs {
+pub(crate) struct ScopeArgs {
     #[command(flatten)]
     pub(crate) node: NodeArgs,
     /// Cover all streams. Those that this node does not store need another node's admin port

@@ -15,7 +15,7 @@ const HEADING: &str = "Connection options";
 
 /// The options that select a node and one of its streams.
 #[derive(Debug, Args)]
-pub struct NodeArgs {
+pub(crate) struct NodeArgs {
     #[command(flatten)]
     pub(crate) cluster: ClusterArgs,
     #[command(flatten)]
@@ -23,7 +23,7 @@ pub struct NodeArgs {
 }
 
 impl NodeArgs {
-    pub fn client(&self) -> Result<Client> {
+    pub(crate) fn client(&self) -> Result<Client> {
         Ok(self.cluster.client()?.in_stream(self.stream.stream.clone()))
     }
 
@@ -39,7 +39,7 @@ impl NodeArgs {
 
 /// The options that select a node and authenticate to it.
 #[derive(Debug, Args)]
-pub struct ClusterArgs {
+pub(crate) struct ClusterArgs {
     /// The node's admin address, as HOST (port 9306), HOST:PORT or a URL; https:// requires TLS [default:
     /// admin.listen from the configuration file, or 127.0.0.1:9306]
     #[arg(long, value_name = "ADDRESS", env = "KINGBUS_ADMIN", help_heading = HEADING)]
@@ -71,7 +71,7 @@ impl ClusterArgs {
     }
 
     /// Builds a client for the node. Fails if the arguments are invalid.
-    pub fn client(&self) -> Result<Client> {
+    pub(crate) fn client(&self) -> Result<Client> {
         if self.admin.as_ref().is_some_and(|list| list.contains(',')) {
             bail!("--admin: only `kingbus changes` takes several nodes. Give one address");
         }

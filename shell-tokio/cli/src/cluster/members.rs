@@ -42,7 +42,7 @@ const CONFLICT_RETRIES_MAX: u32 = 5;
 const REJOIN_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Subcommand)]
-pub enum MembersCommand {
+pub(crate) enum MembersCommand {
     /// List the members, with their role, lag and disk usage
     List(NodeArgs),
     /// Add a node as a learner, which replicates and serves the binlog but does not vote
@@ -148,7 +148,7 @@ pub enum MembersCommand {
 
 impl MembersCommand {
     /// Runs the command. The error is a message for the user.
-    pub fn run(self) -> Result<()> {
+    pub(crate) fn run(self) -> Result<()> {
         let (node, changes) = match self {
             MembersCommand::List(node) => {
                 let client = node.client()?;

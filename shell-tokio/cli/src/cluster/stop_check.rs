@@ -28,7 +28,7 @@ const LINES_MAX: usize = 20;
 pub(super) type Blockers = BTreeMap<String, Blocker>;
 
 #[derive(Debug, Args)]
-pub struct StopCheckArgs {
+pub(crate) struct StopCheckArgs {
     #[command(flatten)]
     cluster: ClusterArgs,
     /// Repeat the check for up to this long, such as 10min

@@ -42,7 +42,7 @@ const CREATE_TIMEOUT: Duration = Duration::from_secs(30);
 const REMINDER_PAUSE: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Subcommand)]
-pub enum StreamCommand {
+pub(crate) enum StreamCommand {
     /// List the streams, with their nodes, sources and lag
     List(ClusterArgs),
     /// Create a stream, with a source if --host and --user are given
@@ -93,7 +93,7 @@ pub enum StreamCommand {
 }
 
 #[derive(Debug, Args)]
-pub struct Target {
+pub(crate) struct Target {
     /// The stream's name
     #[arg(value_parser = parse_name)]
     name: String,
@@ -102,7 +102,7 @@ pub struct Target {
 }
 
 #[derive(Debug, Args)]
-pub struct PlaceArgs {
+pub(crate) struct PlaceArgs {
     /// All nodes that are to store the stream [default: chosen by zone and load]
     #[arg(long, value_name = "ID,...", value_delimiter = ',')]
     #[arg(value_parser = |id: &str| id.trim().parse::<u64>())]
@@ -116,7 +116,7 @@ pub struct PlaceArgs {
 }
 
 #[derive(Debug, Args)]
-pub struct SettingsArgs {
+pub(crate) struct SettingsArgs {
     /// A MySQL port for this stream alone, or 0 for none
     #[arg(long, value_name = "PORT")]
     listen_port: Option<u16>,
@@ -133,7 +133,7 @@ fn quota(text: &str) -> Result<u64> {
 }
 
 impl StreamCommand {
-    pub fn run(self) -> Result<()> {
+    pub(crate) fn run(self) -> Result<()> {
         match self {
             StreamCommand::List(cluster) => response(
                 cluster.client()?.call(&endpoints::STREAMS)?,

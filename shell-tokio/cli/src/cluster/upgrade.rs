@@ -17,13 +17,13 @@ use crate::client::note;
 use crate::terminal::output::{detail, done};
 
 #[derive(Debug, Subcommand)]
-pub enum UpgradeCommand {
+pub(crate) enum UpgradeCommand {
     /// Check whether this binary can replace the running one, and show the upgrade order
     Check(CheckArgs),
 }
 
 #[derive(Debug, Args)]
-pub struct CheckArgs {
+pub(crate) struct CheckArgs {
     #[command(flatten)]
     node: NodeArgs,
     /// Also validate this configuration file with the new binary
@@ -33,7 +33,7 @@ pub struct CheckArgs {
 
 impl UpgradeCommand {
     /// Runs the check. The error explains why the binary must not be installed yet.
-    pub fn run(self) -> Result<()> {
+    pub(crate) fn run(self) -> Result<()> {
         let UpgradeCommand::Check(CheckArgs { node, file }) = self;
         if let Some(file) = &file {
             let config = Config::load(file)?;

@@ -18,7 +18,7 @@ use crate::terminal::output::{done, message, response};
 const PASSWORD_VARIABLE: &str = "KINGBUS_USER_PASSWORD";
 
 #[derive(Debug, Subcommand)]
-pub enum UsersCommand {
+pub(crate) enum UsersCommand {
     /// List the accounts, except those in the configuration file
     List(NodeArgs),
     /// Create an account on all nodes. Without a password, one is generated and printed
@@ -74,7 +74,7 @@ pub enum UsersCommand {
 
 impl UsersCommand {
     /// Runs the command. The error is a message for the user.
-    pub fn run(self) -> Result<()> {
+    pub(crate) fn run(self) -> Result<()> {
         match self {
             UsersCommand::List(node) => response(node.client()?.call(&endpoints::USERS)?, list),
             UsersCommand::Add {

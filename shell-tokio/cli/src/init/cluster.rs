@@ -14,7 +14,7 @@ const PEERS_PORT: u16 = 7307;
 
 /// The nodes of a new cluster.
 #[derive(Clone, Debug)]
-pub struct Cluster {
+pub(crate) struct Cluster {
     /// Each node's peer host and port. Node IDs start at 1.
     pub nodes: Vec<(String, u16)>,
     /// The cluster secret, from which the identity shown to replicas is derived.
@@ -23,7 +23,7 @@ pub struct Cluster {
 
 /// Parses addresses separated by commas or spaces. Nodes on the same host without an explicit port
 /// get distinct ports.
-pub fn parse(text: &str) -> Result<Vec<(String, u16)>> {
+pub(crate) fn parse(text: &str) -> Result<Vec<(String, u16)>> {
     let mut nodes: Vec<(String, u16)> = Vec::new();
     let is_between = |c: char| c == ',' || c == ';' || c.is_whitespace();
     for text in text.split(is_between).filter(|text| !text.is_empty()) {
@@ -38,7 +38,7 @@ pub fn parse(text: &str) -> Result<Vec<(String, u16)>> {
 impl Answers {
     /// Returns the settings of node `id`, starting at 1. Nodes on the same machine get distinct
     /// directories and ports.
-    pub fn of_node(&self, id: usize) -> Answers {
+    pub(crate) fn of_node(&self, id: usize) -> Answers {
         let mut own = self.clone();
         let nodes = self.cluster.as_ref().map_or(&[][..], |c| &c.nodes);
         let Some(((host, _), before)) = nodes.get(..id).and_then(<[_]>::split_last) else {
@@ -64,14 +64,14 @@ fn plus(address: &str, more: u16) -> String {
 }
 
 /// Turns `a/kingbus.toml` into `a/kingbus-2.toml`.
-pub fn with_number(path: &Path, id: usize) -> PathBuf {
+pub(crate) fn with_number(path: &Path, id: usize) -> PathBuf {
     let stem = path.file_stem().unwrap_or_default().to_string_lossy();
     let end = path.extension().map(|end| format!(".{}", end.display()));
     path.with_file_name(format!("{stem}-{id}{}", end.unwrap_or_default()))
 }
 
 /// Whether `host` is an address of this machine.
-pub fn is_here(host: &str) -> bool {
+pub(crate) fn is_here(host: &str) -> bool {
     TcpListener::bind(format!("{host}:0")).is_ok()
 }
 

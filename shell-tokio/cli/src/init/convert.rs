@@ -15,7 +15,7 @@ use super::{InitArgs, legacy_config};
 use crate::option_files::text_of;
 
 #[derive(Debug, Args)]
-pub struct ConvertArgs {
+pub(crate) struct ConvertArgs {
     /// Configuration file of any kingbus 0.8 node
     #[arg(value_name = "OLD.YAML")]
     old: PathBuf,
@@ -52,7 +52,7 @@ struct Server {
 impl ConvertArgs {
     /// Applies the old settings and continues as `kingbus init`. The error is a message for the
     /// user.
-    pub fn run(self) -> Result<()> {
+    pub(crate) fn run(self) -> Result<()> {
         let mut init = self.init;
         init.source.replaces_0_8 = true;
         let text = text_of(&self.old, "OLD.YAML")?;

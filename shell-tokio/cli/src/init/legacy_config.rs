@@ -4,7 +4,7 @@
 use anyhow::{Context as _, Result, anyhow, bail};
 
 /// Returns the keys and values in file order. List items are joined with commas.
-pub fn parse(text: &str) -> Result<Vec<(String, String)>> {
+pub(crate) fn parse(text: &str) -> Result<Vec<(String, String)>> {
     let mut found: Vec<(String, String)> = Vec::new();
     let mut list_below: Option<usize> = None;
     let text = text.replace("\r\n", "\n");

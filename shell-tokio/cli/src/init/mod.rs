@@ -22,7 +22,7 @@ use kingbus_platform::os;
 use kingbus_platform::secret::{Keys, Secret};
 
 use self::cluster::Cluster;
-pub use self::convert::ConvertArgs;
+pub(crate) use self::convert::ConvertArgs;
 use self::outcome::Outcome;
 use self::paths::PathArgs;
 use self::prompts::Questions;
@@ -33,7 +33,7 @@ use crate::option_files::secret;
 use crate::source::replica_sql::DialectArgs;
 
 #[derive(Debug, Args)]
-pub struct InitArgs {
+pub(crate) struct InitArgs {
     #[command(flatten)]
     place: PathArgs,
     #[command(flatten)]
@@ -77,7 +77,7 @@ struct PortArgs {
 impl InitArgs {
     /// Prompts for settings, tests the source, writes the files and prints the next steps. The
     /// error is a message for the user.
-    pub fn run(self) -> Result<()> {
+    pub(crate) fn run(self) -> Result<()> {
         let owner = self.place.owner()?;
         let file = self.place.file(owner.as_ref())?;
         let is_enough = self.source.source.is_some() && self.source.password()?.is_some();

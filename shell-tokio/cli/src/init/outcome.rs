@@ -21,7 +21,7 @@ use crate::terminal::output::done;
 
 /// A new node or cluster, ready to be written.
 #[derive(Debug)]
-pub struct Outcome {
+pub(crate) struct Outcome {
     /// Path of the local node's configuration.
     pub file: PathBuf,
     /// The user that will run the node.
@@ -42,7 +42,7 @@ struct Node {
 
 impl Outcome {
     /// Parses the configuration as `kingbus serve` will, to catch a bad answer now.
-    pub fn read(&self) -> Result<Config> {
+    pub(crate) fn read(&self) -> Result<Config> {
         let config = Config::parse(&self.file, &self.answers.text(1), &|_| None);
         config.map_err(|error| match error.key.as_str() {
             "" => anyhow!(error.text),
@@ -52,7 +52,7 @@ impl Outcome {
 
     /// Writes the files. Prints the next steps to standard error and the statements for replicas to
     /// standard output.
-    pub fn write(&self, dialect: Dialect) -> Result<()> {
+    pub(crate) fn write(&self, dialect: Dialect) -> Result<()> {
         let config = self.read()?;
         let nodes = self.nodes();
         let reached = self.reached(&config, &nodes)?;

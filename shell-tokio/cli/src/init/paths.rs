@@ -18,12 +18,12 @@ use super::terminal::WRITING;
 
 /// The user, configuration file and data directory that the packages set up for the service.
 const SERVICE_USER: &str = "kingbus";
-pub const SERVICE_CONFIG: &str = "/etc/kingbus/kingbus.toml";
-pub const SERVICE_DATA: &str = "/var/lib/kingbus";
+pub(crate) const SERVICE_CONFIG: &str = "/etc/kingbus/kingbus.toml";
+pub(crate) const SERVICE_DATA: &str = "/var/lib/kingbus";
 
 /// The paths and the owner of a new node.
 #[derive(Debug, Args)]
-pub struct PathArgs {
+pub(crate) struct PathArgs {
     /// File to write [default: kingbus.toml, or /etc/kingbus/kingbus.toml if run as root and the user kingbus
     /// exists]
     #[arg(long, value_name = "FILE")]
@@ -39,14 +39,14 @@ pub struct PathArgs {
 
 impl PathArgs {
     /// Returns the user that will run the node, if it is not the current one.
-    pub fn owner(&self) -> Result<Option<Owner>> {
+    pub(crate) fn owner(&self) -> Result<Option<Owner>> {
         let config = self.config.as_deref();
         let is_service = config.is_none_or(|file| file == Path::new(SERVICE_CONFIG));
         Owner::find(self.owner.as_deref(), is_service)
     }
 
     /// Returns the path of the configuration file, which must not exist yet.
-    pub fn file(&self, owner: Option<&Owner>) -> Result<PathBuf> {
+    pub(crate) fn file(&self, owner: Option<&Owner>) -> Result<PathBuf> {
         let usual = owner.map_or("kingbus.toml", |_| SERVICE_CONFIG);
         let file = self.config.as_deref().unwrap_or(Path::new(usual));
         let file = whole(file).map_err(|error| anyhow!("--config {error:#}"))?;
@@ -55,7 +55,7 @@ impl PathArgs {
     }
 
     /// Returns the data directory.
-    pub fn data(&self, questions: &Questions, owner: Option<&Owner>) -> Result<PathBuf> {
+    pub(crate) fn data(&self, questions: &Questions, owner: Option<&Owner>) -> Result<PathBuf> {
         let given = self.data.as_ref().map(|data| data.display().to_string());
         let usual = whole(Path::new(owner.map_or("data", |_| SERVICE_DATA)))?;
         let usual = usual.display().to_string();
@@ -73,7 +73,7 @@ fn whole(path: &Path) -> Result<PathBuf> {
 
 /// The user that will run the node, when it differs from the one running this command.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Owner {
+pub(crate) struct Owner {
     pub name: String,
     uid: u32,
     gid: u32,
@@ -95,7 +95,7 @@ impl Owner {
     }
 
     /// Creates the data directory, which the owner may lack permission to create.
-    pub fn make_data(&self, directory: &Path) -> Result<()> {
+    pub(crate) fn make_data(&self, directory: &Path) -> Result<()> {
         if directory.is_dir() {
             return Ok(());
         }
@@ -124,7 +124,7 @@ fn find_user(users: &str, name: &str) -> Option<Owner> {
 }
 
 /// Fails if the file exists.
-pub fn check_free(file: &Path) -> Result<()> {
+pub(crate) fn check_free(file: &Path) -> Result<()> {
     match file.symlink_metadata() {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
         Err(error) => Err(anyhow!("{}: {error}", file.display())),
@@ -137,7 +137,7 @@ pub fn check_free(file: &Path) -> Result<()> {
 }
 
 /// Writes all the files or none. They are readable only by this user and the owner's group.
-pub fn write(files: &[(PathBuf, String)], owner: Option<&Owner>) -> Result<()> {
+pub(crate) fn write(files: &[(PathBuf, String)], owner: Option<&Owner>) -> Result<()> {
     let _not_interrupted = WRITING.lock();
     for (at, (file, text)) in files.iter().enumerate() {
         let written = check_free(file).and_then(|()| {

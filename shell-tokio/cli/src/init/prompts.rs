@@ -8,11 +8,11 @@ use super::terminal::Terminal;
 
 /// The source of answers: a terminal, if there is one.
 #[derive(Debug)]
-pub struct Questions(pub Option<Terminal>);
+pub(crate) struct Questions(pub Option<Terminal>);
 
 impl Questions {
     /// Returns the value of `flag`, the answer to `question`, or the default.
-    pub fn text<T>(
+    pub(crate) fn text<T>(
         &self,
         given: Option<String>,
         flag: &str,
@@ -29,7 +29,12 @@ impl Questions {
     }
 
     /// Returns the given password or prompts for one.
-    pub fn password(&self, given: Option<Secret>, flag: &str, question: &str) -> Result<Secret> {
+    pub(crate) fn password(
+        &self,
+        given: Option<Secret>,
+        flag: &str,
+        question: &str,
+    ) -> Result<Secret> {
         match (given, &self.0) {
             (Some(given), _) => Ok(given),
             (None, Some(terminal)) => terminal.ask_hidden(question),

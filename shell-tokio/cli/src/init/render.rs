@@ -11,7 +11,7 @@ use super::cluster::Cluster;
 
 /// The settings of a new node or cluster.
 #[derive(Clone, Debug)]
-pub struct Answers {
+pub(crate) struct Answers {
     /// The data directory.
     pub data: PathBuf,
     /// The value of `retain_bytes`. `None` means unlimited.
@@ -36,14 +36,14 @@ pub struct Answers {
 
 /// A user name and password.
 #[derive(Clone, Debug)]
-pub struct Account {
+pub(crate) struct Account {
     pub user: String,
     pub password: Secret,
 }
 
 /// The server to replicate from.
 #[derive(Clone, Debug)]
-pub struct Source {
+pub(crate) struct Source {
     /// Host name or IP address.
     pub host: String,
     /// TCP port.
@@ -56,7 +56,7 @@ pub struct Source {
 
 impl Answers {
     /// Renders the configuration of node `id`, starting at 1.
-    pub fn text(&self, id: usize) -> String {
+    pub(crate) fn text(&self, id: usize) -> String {
         let own = self.of_node(id);
         let path = |path: &Path| quoted(&path.to_string_lossy());
         let mut out = String::from(
@@ -133,7 +133,7 @@ fn keys(out: &mut String, keys: &[(&str, String)]) {
 
 /// Quotes `text` as a single-line TOML string. JSON strings are the same, except that TOML requires
 /// U+007F to be escaped.
-pub fn quoted(text: &str) -> String {
+pub(crate) fn quoted(text: &str) -> String {
     let json = serde_json::Value::from(text).to_string();
     json.replace('\u{7f}', "\\u007f")
 }

@@ -10,10 +10,15 @@ const LISTED: &str = "SELECT CHANNEL_NAME, HOST, PORT FROM \
     performance_schema.replication_asynchronous_connection_failover";
 
 /// Placeholder for a password that is not shown.
-pub const PLACEHOLDER: &str = "PASSWORD";
+pub(crate) const PLACEHOLDER: &str = "PASSWORD";
 
 /// Returns the statements to run on each replica. `nodes` are the addresses as replicas reach them.
-pub fn statements(dialect: Dialect, nodes: &[(String, u16)], user: &str, password: &str) -> String {
+pub(crate) fn statements(
+    dialect: Dialect,
+    nodes: &[(String, u16)],
+    user: &str,
+    password: &str,
+) -> String {
     let (host, port) = &nodes[0];
     let change = |more: &[&[&str]]| {
         dialect.change_source(

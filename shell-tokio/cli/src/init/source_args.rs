@@ -17,7 +17,7 @@ const PASSWORD_VARIABLE: &str = "KINGBUS_SOURCE_PASSWORD";
 
 /// The options that describe the source.
 #[derive(Debug, Args)]
-pub struct SourceArgs {
+pub(crate) struct SourceArgs {
     /// The MySQL server to replicate from
     #[arg(long, value_name = "HOST[:PORT]")]
     pub source: Option<String>,
@@ -65,7 +65,7 @@ pub struct SourceArgs {
 
 impl SourceArgs {
     /// Returns the password, if one was given.
-    pub fn password(&self) -> Result<Option<Secret>> {
+    pub(crate) fn password(&self) -> Result<Option<Secret>> {
         let file = self.source_password_file.as_ref();
         let given = secret(file, PASSWORD_FILE, PASSWORD_VARIABLE)?;
         Ok(given.or_else(|| self.known_password.clone()))
@@ -73,7 +73,7 @@ impl SourceArgs {
 
     /// Builds the source, prompting for whatever no flag provides. `before` holds the previous
     /// answers.
-    pub fn source(&self, questions: &Questions, before: Option<&Source>) -> Result<Source> {
+    pub(crate) fn source(&self, questions: &Questions, before: Option<&Source>) -> Result<Source> {
         let again = before.is_some();
         let given = |given: &Option<String>| given.clone().filter(|_| !again);
         let address = before.map(|source| format!("{}:{}", source.host, source.port));

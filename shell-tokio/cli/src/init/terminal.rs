@@ -12,7 +12,7 @@ use rustix::termios::{
 use tokio::signal::unix::{SignalKind, signal};
 
 /// Held while writing files, so that Ctrl-C waits for the write to finish.
-pub static WRITING: Mutex<()> = Mutex::new(());
+pub(crate) static WRITING: Mutex<()> = Mutex::new(());
 
 /// A pasted line, including all its line endings, arrives within this time.
 const PASTED: Duration = Duration::from_millis(20);
@@ -22,20 +22,20 @@ const INTERRUPTED: i32 = 130;
 
 /// An interactive terminal.
 #[derive(Debug)]
-pub struct Terminal {
+pub(crate) struct Terminal {
     usual: Termios,
 }
 
 /// Prints a message for the user to standard error. Standard output is reserved for
 /// machine-readable text.
-pub fn note(text: &str) {
+pub(crate) fn note(text: &str) {
     let _ = io::stderr().write_all(text.as_bytes());
 }
 
 impl Terminal {
     /// Opens this process's terminal. Returns `None` if standard input or standard error is
     /// redirected.
-    pub fn open() -> Option<Terminal> {
+    pub(crate) fn open() -> Option<Terminal> {
         let is_there = io::stdin().is_terminal() && io::stderr().is_terminal();
         let usual = is_there.then(|| tcgetattr(io::stdin()).ok())??;
         Some(Terminal { usual })
@@ -43,7 +43,7 @@ impl Terminal {
 
     /// Prompts until `parse` accepts the answer. An empty answer selects `default`, if there is
     /// one.
-    pub fn ask<T>(
+    pub(crate) fn ask<T>(
         &self,
         question: &str,
         default: Option<&str>,
@@ -68,7 +68,7 @@ impl Terminal {
     }
 
     /// Prompts for a password without echo.
-    pub fn ask_hidden(&self, question: &str) -> Result<Secret> {
+    pub(crate) fn ask_hidden(&self, question: &str) -> Result<Secret> {
         let mut hidden = self.usual.clone();
         hidden.local_modes.remove(LocalModes::ECHO);
         hidden.local_modes.insert(LocalModes::ECHONL);
@@ -97,7 +97,7 @@ impl Terminal {
 }
 
 /// Installs a Ctrl-C handler that restores the terminal and leaves no file half-written.
-pub fn handle_interrupt(terminal: Option<&Terminal>) {
+pub(crate) fn handle_interrupt(terminal: Option<&Terminal>) {
     let usual = terminal.map(|terminal| terminal.usual.clone());
     std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread()

@@ -14,7 +14,7 @@ use kingbus_store::node::identity::Identity;
 
 /// Selects the stream that a command works on.
 #[derive(Debug, Args)]
-pub struct StreamArg {
+pub(crate) struct StreamArg {
     /// The stream, in a cluster with several sources
     #[arg(long, value_name = "NAME", env = "KINGBUS_STREAM", value_parser = parse_name)]
     #[arg(help_heading = "Connection options")]

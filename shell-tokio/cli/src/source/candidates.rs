@@ -32,7 +32,7 @@ pub(crate) enum CandidatesCommand {
 
 #[derive(Debug, Args)]
 #[command(mut_arg("host", |host| host.hide(true)))]
-pub struct AddArgs {
+pub(crate) struct AddArgs {
     #[command(flatten)]
     node: NodeArgs,
     /// The MySQL server, or the name of SRV records that list several
@@ -53,7 +53,7 @@ pub struct AddArgs {
 }
 
 #[derive(Debug, Args)]
-pub struct RemoveArgs {
+pub(crate) struct RemoveArgs {
     #[command(flatten)]
     node: NodeArgs,
     /// The candidate
@@ -62,7 +62,7 @@ pub struct RemoveArgs {
 }
 
 #[derive(Debug, Args)]
-pub struct MaintenanceArgs {
+pub(crate) struct MaintenanceArgs {
     #[command(flatten)]
     node: NodeArgs,
     /// The candidate

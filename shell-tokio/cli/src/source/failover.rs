@@ -43,7 +43,7 @@ pub(crate) enum FailoverCommand {
 }
 
 #[derive(Debug, Args)]
-pub struct SwitchoverArgs {
+pub(crate) struct SwitchoverArgs {
     #[command(flatten)]
     node: NodeArgs,
     /// The new source [default: the best candidate]

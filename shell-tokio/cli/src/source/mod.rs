@@ -36,7 +36,7 @@ const UNTESTED_SETTINGS: &str = "With --force, the settings are not tested. If t
     semi-sync commits on the source block.";
 
 #[derive(Debug, Subcommand)]
-pub enum SourceCommand {
+pub(crate) enum SourceCommand {
     /// Show the source and the state of replication
     Show(NodeArgs),
     /// Configure the source, or change some of its settings
@@ -104,7 +104,7 @@ pub enum SourceCommand {
 
 /// The connection settings of a source or a candidate.
 #[derive(Debug, Args)]
-pub struct SourceArgs {
+pub(crate) struct SourceArgs {
     /// Host name or IP address
     #[arg(long)]
     pub(crate) host: Option<String>,
@@ -162,7 +162,7 @@ pub struct SourceArgs {
 
 impl SourceCommand {
     /// Runs the command. The error is a message for the user.
-    pub fn run(self) -> Result<()> {
+    pub(crate) fn run(self) -> Result<()> {
         match self {
             SourceCommand::Test { node, source } => {
                 let client = node.client()?;

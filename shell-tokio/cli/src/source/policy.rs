@@ -20,7 +20,7 @@ const DELAY_MS_USUAL_MAX: u64 = 3_600_000;
 
 /// What automatic failover does to the MySQL servers.
 #[derive(Debug, Default, Args)]
-pub struct PromotionArgs {
+pub(crate) struct PromotionArgs {
     /// Promote the best candidate, and keep all other servers read-only. Without this, kingbus only
     /// switches to a candidate that another tool has promoted
     #[arg(long)]

@@ -6,7 +6,7 @@ use kingbus_source::Release;
 
 /// Selects the version for which statements are printed.
 #[derive(Debug, Default, Args)]
-pub struct DialectArgs {
+pub(crate) struct DialectArgs {
     /// Print the statements for a replica of this version, such as 5.7, 8.4 or 11.8 [default: the source's]
     #[arg(long, value_name = "VERSION", value_parser = release)]
     replica_version: Option<Release>,
@@ -14,7 +14,7 @@ pub struct DialectArgs {
 
 impl DialectArgs {
     /// Returns the requested dialect, or else that of the source's `VERSION()`, or else the newest.
-    pub fn or_source(&self, version: Option<&str>) -> Dialect {
+    pub(crate) fn or_source(&self, version: Option<&str>) -> Dialect {
         let release = self.replica_version.or(version.map(Release::of));
         Dialect(release.unwrap_or(Release([u32::MAX; 3])))
     }
@@ -30,25 +30,25 @@ fn release(text: &str) -> Result<Release> {
 
 /// The replication syntax of a MySQL release.
 #[derive(Clone, Copy, Debug)]
-pub struct Dialect(Release);
+pub(crate) struct Dialect(Release);
 
 impl Dialect {
-    pub fn release(self) -> Release {
+    pub(crate) fn release(self) -> Release {
         self.0
     }
 
     /// Whether the release has `CHANGE REPLICATION SOURCE TO` and asynchronous connection failover.
-    pub fn is_current(self) -> bool {
+    pub(crate) fn is_current(self) -> bool {
         self.0.has_replica_keywords()
     }
 
     /// Returns `REPLICA` or `SLAVE`.
-    pub fn replica(self) -> &'static str {
+    pub(crate) fn replica(self) -> &'static str {
         self.0.replica_keyword()
     }
 
     /// Returns the name of the variable `replica_net_timeout`.
-    pub fn net_timeout(self) -> &'static str {
+    pub(crate) fn net_timeout(self) -> &'static str {
         match self.0.has_replica_variables() {
             true => "replica_net_timeout",
             false => "slave_net_timeout",
@@ -57,7 +57,7 @@ impl Dialect {
 
     /// Returns the statement that points a replica at a node, after any comments on it. `host`, `user` and
     /// `password` are SQL literals. `more` holds further lines of options, without their prefix.
-    pub fn change_source(
+    pub(crate) fn change_source(
         self,
         (host, port): (&str, u16),
         user: &str,

@@ -225,6 +225,6 @@ pub(crate) fn health(client: &Client) -> Result<()> {
     Err(anyhow!("not serving replicas: {because}"))
 }
 
-pub fn fetch_status(client: &Client) -> Result<NodeStatus> {
+pub(crate) fn fetch_status(client: &Client) -> Result<NodeStatus> {
     Ok(client.call(&endpoints::STATUS)?.parse()?)
 }

@@ -14,7 +14,7 @@ use crate::init::terminal::{Terminal, note};
 
 /// Flags of destructive commands.
 #[derive(Debug, Args)]
-pub struct ConfirmArgs {
+pub(crate) struct ConfirmArgs {
     /// Show the effect without changing anything
     #[arg(long)]
     dry_run: bool,

@@ -8,7 +8,7 @@ use super::output::{done, in_own_stream};
 use crate::client::note;
 
 #[derive(Debug, Default, Args)]
-pub struct StallArgs {
+pub(crate) struct StallArgs {
     /// Show whether this would block commits on the source, without changing anything
     #[arg(long)]
     dry_run: bool,

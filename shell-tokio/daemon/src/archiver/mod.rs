@@ -38,7 +38,7 @@ use crate::archiver::error::ArchiverError;
 const TURNS_MAX: usize = 4;
 
 /// What the archivers of all streams share.
-pub struct Uploads {
+pub(crate) struct Uploads {
     thread: OnceLock<Executor>,
     uploading: Semaphore,
     verifying: Semaphore,
@@ -55,7 +55,7 @@ impl Default for Uploads {
 }
 
 /// Runs the archive tasks from the moment an archive is configured.
-pub async fn run(
+pub(crate) async fn run(
     dumps: LocalDumps,
     schemas: Arc<SchemaTracker>,
     node: Arc<NodeHandle>,

@@ -27,7 +27,7 @@ const PERMIT_TIMEOUT: Duration = Duration::from_millis(PERMIT_TIMEOUT_MS);
 
 /// The current configuration, which holds the replication account and the hooks. With `None`, no
 /// tasks are run.
-pub type ConfigHandle = Option<watch::Receiver<Arc<Config>>>;
+pub(crate) type ConfigHandle = Option<watch::Receiver<Arc<Config>>>;
 
 /// The tasks that may still ask for a permit.
 #[derive(Default)]

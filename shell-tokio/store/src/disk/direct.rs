@@ -29,7 +29,7 @@ use super::files::{self, Files};
 use super::retry::retry_on_emfile;
 
 /// Shorter writes go through the page cache.
-pub const DIRECT_BYTES_MIN: usize = 128 << 10;
+pub(crate) const DIRECT_BYTES_MIN: usize = 128 << 10;
 
 /// Alignment of a direct write's offset, length and memory.
 const BLOCK_BYTES: usize = kingbus_base::buffers::BLOCK_BYTES as usize;

@@ -14,11 +14,11 @@ const CALLERS_MAX: usize = 64;
 
 /// Advertised addresses by node ID.
 #[derive(Debug, Default)]
-pub struct AdvertisedAddresses(Mutex<BTreeMap<NodeId, String>>);
+pub(crate) struct AdvertisedAddresses(Mutex<BTreeMap<NodeId, String>>);
 
 impl AdvertisedAddresses {
     /// Records the address advertised by an authenticated node. Returns false if it is invalid.
-    pub fn record(&self, node: NodeId, address: &str) -> bool {
+    pub(crate) fn record(&self, node: NodeId, address: &str) -> bool {
         if address.is_empty() || address.len() > ADDRESS_BYTES_MAX {
             return false;
         }
@@ -30,7 +30,7 @@ impl AdvertisedAddresses {
     }
 
     /// Returns the address that a node advertised.
-    pub fn address(&self, node: NodeId) -> Option<String> {
+    pub(crate) fn address(&self, node: NodeId) -> Option<String> {
         let heard = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         heard.get(&node).cloned()
     }

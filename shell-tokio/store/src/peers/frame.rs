@@ -27,7 +27,7 @@ use super::tag;
 use crate::disk::Stored;
 
 /// Maximum frame size. A message holds up to 1 MiB of entries, or a single larger entry.
-pub const FRAME_BYTES_MAX: usize = 16 << 20;
+pub(crate) const FRAME_BYTES_MAX: usize = 16 << 20;
 
 /// Maximum number of parts in a frame.
 const PARTS_MAX: usize = 1 + MESSAGE_ENTRIES_MAX;
@@ -43,18 +43,18 @@ const SLICES_MAX: usize = 64;
 
 /// A batch of frames to write, without copying.
 #[derive(Debug, Default)]
-pub struct Outgoing {
+pub(crate) struct Outgoing {
     parts: VecDeque<Bytes>,
 }
 
 impl Outgoing {
     /// Adds a keepalive frame.
-    pub fn keepalive(&mut self) {
+    pub(crate) fn keepalive(&mut self) {
         self.add(&[]);
     }
 
     /// Adds a frame with this header and these payloads.
-    pub fn frame(&mut self, head: Bytes, mut payloads: Vec<Stored>) {
+    pub(crate) fn frame(&mut self, head: Bytes, mut payloads: Vec<Stored>) {
         payloads.insert(0, Stored::new(head));
         self.add(&payloads);
     }
@@ -78,17 +78,17 @@ impl Outgoing {
         self.parts.extend(bytes.filter(|bytes| !bytes.is_empty()));
     }
 
-    pub fn parts(&self) -> impl Iterator<Item = &Bytes> {
+    pub(crate) fn parts(&self) -> impl Iterator<Item = &Bytes> {
         self.parts.iter()
     }
 
     /// Whether everything has been written.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.parts.is_empty()
     }
 
     /// Writes as much as one vectored write accepts.
-    pub async fn write_some<W: AsyncWrite + Unpin>(&mut self, to: &mut W) -> io::Result<()> {
+    pub(crate) async fn write_some<W: AsyncWrite + Unpin>(&mut self, to: &mut W) -> io::Result<()> {
         let slices: Vec<IoSlice<'_>> = self
             .parts
             .iter()
@@ -114,7 +114,7 @@ impl Outgoing {
 
 /// A received frame.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Incoming {
+pub(crate) struct Incoming {
     /// The concatenated parts. Empty for a keepalive.
     pub bytes: Bytes,
     /// The checksums of the payloads.
@@ -124,7 +124,7 @@ pub struct Incoming {
 /// Reads a frame, and reports the progress of one with data. Fails with `TimedOut` if nothing
 /// arrives for the link's idle timeout. A long frame on a slow link may take longer than that in
 /// total.
-pub async fn read<R: AsyncRead + Unpin>(
+pub(crate) async fn read<R: AsyncRead + Unpin>(
     from: &mut R,
     buffers: &Buffers,
     gauge: &Gauge,

@@ -94,7 +94,7 @@ impl std::fmt::Display for HandshakeError {
 }
 
 /// Authenticates to `peer` on a new connection, using `keys`.
-pub async fn call<S>(
+pub(crate) async fn call<S>(
     stream: &mut S,
     own: &Credentials,
     keys: &DerivedKeys,
@@ -129,7 +129,7 @@ where
 }
 
 /// Authenticates an incoming connection and returns the caller's node ID.
-pub async fn answer<S>(stream: &mut S, own: &Credentials) -> Result<NodeId, HandshakeError>
+pub(crate) async fn answer<S>(stream: &mut S, own: &Credentials) -> Result<NodeId, HandshakeError>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {

@@ -10,7 +10,7 @@ use kingbus_node::links::{Channel, LinkState, Meter, TcpSample};
 use tokio::time::Instant;
 
 /// The meters of the peers that have an open connection.
-pub struct Meters {
+pub(crate) struct Meters {
     epoch: Instant,
     /// The number of the next connection.
     next: AtomicU64,
@@ -33,7 +33,7 @@ impl Default for Meters {
 
 impl Meters {
     /// Returns what a stream must know about the links. All that ask in one tick share the result.
-    pub fn states(&self) -> Vec<LinkState> {
+    pub(crate) fn states(&self) -> Vec<LinkState> {
         let now_ms = self.now_ms();
         let (tick, states) = &mut *self.states.lock().unwrap_or_else(PoisonError::into_inner);
         if *tick < now_ms / TICK_MS {
@@ -63,7 +63,7 @@ impl Meters {
 }
 
 /// One connection's part of a [`Meter`]. Its observations are forgotten when it is dropped.
-pub struct Gauge {
+pub(crate) struct Gauge {
     meters: Arc<Meters>,
     peer: NodeId,
     number: u64,

@@ -25,7 +25,7 @@ const SERVER_ID: u32 = 920_000;
 const STATUS_ASKED: usize = 20;
 
 /// Runs all measurements on one model.
-pub fn tib(arguments: &Arguments, figures: &mut Results) {
+pub(crate) fn tib(arguments: &Arguments, figures: &mut Results) {
     let bytes = if arguments.quick { 4 << 30 } else { 1 << 40 };
     println!("a node with {} GiB of log", bytes >> 30u64);
     let cluster = SERVER_UUID.parse().expect("a UUID");

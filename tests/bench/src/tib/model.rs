@@ -29,7 +29,7 @@ const TAIL_BYTES: u64 = (256 + 64) << 20;
 const LAST_CHUNKS: u64 = 32;
 
 /// A cached model. No other process uses it in the meantime.
-pub struct Model {
+pub(crate) struct Model {
     directory: PathBuf,
     /// Minimum size of its log.
     bytes: u64,
@@ -40,7 +40,7 @@ pub struct Model {
 
 impl Model {
     /// Returns a model with `bytes` of log, building it if it is not cached.
-    pub fn of(bytes: u64, cluster: Uuid) -> Model {
+    pub(crate) fn of(bytes: u64, cluster: Uuid) -> Model {
         let name = format!("{VERSION}-{}mib", bytes >> 20);
         let directory = cache().join("models").join(name);
         fs::create_dir_all(&directory).expect("a directory in the cache");
@@ -64,19 +64,19 @@ impl Model {
     }
 
     /// Returns the first chunk of each position from which a dump can be read.
-    pub fn places(&self) -> Vec<u64> {
+    pub(crate) fn places(&self) -> Vec<u64> {
         let last = self.chunks - LAST_CHUNKS / 2;
         places(self.bytes).chain([last]).collect()
     }
 
     /// Returns the number of transactions.
-    pub fn transactions(&self) -> u64 {
+    pub(crate) fn transactions(&self) -> u64 {
         self.chunks * CHUNK_TRANSACTIONS
     }
 
     /// Copies the model for a node on the same file system. Files that a node never modifies are
     /// hard-linked.
-    pub fn copy_to(&self, data: &Path) {
+    pub(crate) fn copy_to(&self, data: &Path) {
         let from = self.directory.join("data");
         copy(&index_directory(&from), &index_directory(data), &|name| {
             name.ends_with(".sst")

@@ -32,7 +32,7 @@ const PUT_OPS_MAX: usize = 4096;
 const SHORT_BYTES: usize = 4096;
 
 /// A single node and the disk that it writes.
-pub struct LogWriter {
+pub(crate) struct LogWriter {
     node: Node,
     inputs: VecDeque<Input>,
     files: Files,
@@ -50,7 +50,7 @@ pub struct LogWriter {
 
 impl LogWriter {
     /// Starts a node that replicates from a source with the GTIDs `executed`.
-    pub fn begin(data: &Path, cluster: Uuid, executed: GtidSet) -> LogWriter {
+    pub(crate) fn begin(data: &Path, cluster: Uuid, executed: GtidSet) -> LogWriter {
         let log = log_directory(data);
         fs::create_dir_all(&log).expect("a directory for the log");
         let config = Config {
@@ -99,12 +99,12 @@ impl LogWriter {
     }
 
     /// Returns the epoch of the source connection.
-    pub fn epoch(&self) -> Epoch {
+    pub(crate) fn epoch(&self) -> Epoch {
         self.epoch.expect("the node asked for binlog")
     }
 
     /// Ingests a chunk until it is committed. Its body is written only if `kept` is set.
-    pub fn chunk(&mut self, body: Bytes, kept: bool) {
+    pub(crate) fn chunk(&mut self, body: Bytes, kept: bool) {
         let (epoch, seq) = (self.epoch(), self.sent);
         self.sent += 1;
         let chunk = SourceInput::Chunk { epoch, seq, body };
@@ -114,7 +114,7 @@ impl LogWriter {
     }
 
     /// Stops like a killed node, leaving the index as it is.
-    pub fn end(mut self) {
+    pub(crate) fn end(mut self) {
         self.configure_source(None);
         self.put();
     }

@@ -8,7 +8,7 @@ use super::source::{Cell, Class, Column, Name, Row, Table, Tables};
 
 /// How often the stream said that it does not know something.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Rate {
+pub(crate) struct Rate {
     pub unknown: usize,
     pub total: usize,
 }
@@ -22,7 +22,7 @@ impl Rate {
 }
 
 #[derive(Debug, Default)]
-pub struct Rates {
+pub(crate) struct Rates {
     /// Tables in DDL lines without columns.
     pub tables: Rate,
     /// Columns in DDL lines without a type or nullability.
@@ -47,7 +47,7 @@ struct Consumer<'a> {
 
 /// Checks that these lines turn the tables `before` into the tables `after`. `defined` keeps the tables
 /// whose latest DDL line had their columns.
-pub fn check(
+pub(crate) fn check(
     before: &Tables,
     lines: &[Value],
     after: &Tables,
@@ -284,7 +284,7 @@ impl Consumer<'_> {
 }
 
 /// Removes a row that agrees with the image in all that both have, and if possible in its members' numbers.
-pub fn take(rows: &mut Vec<Row>, image: &Row) -> Result<Row, String> {
+pub(crate) fn take(rows: &mut Vec<Row>, image: &Row) -> Result<Row, String> {
     let difference = |row: &Row| {
         image.iter().find_map(|(name, cell)| {
             let other = row.get(name)?;
@@ -366,20 +366,20 @@ fn same<T: PartialEq + std::fmt::Debug>(what: &str, told: T, actual: T) -> Resul
     }
 }
 
-pub fn name_of(object: &Value) -> Name {
+pub(crate) fn name_of(object: &Value) -> Name {
     ["database", "table"]
         .map(|field| text(&object[field]).to_owned())
         .into()
 }
 
-pub fn text(value: &Value) -> &str {
+pub(crate) fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
-pub fn items(value: &Value) -> &[Value] {
+pub(crate) fn items(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }
 
-pub fn fields(value: &Value) -> impl Iterator<Item = (&String, &Value)> {
+pub(crate) fn fields(value: &Value) -> impl Iterator<Item = (&String, &Value)> {
     value.as_object().into_iter().flatten()
 }

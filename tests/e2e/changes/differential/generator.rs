@@ -26,7 +26,7 @@ const SEPARATORS: [&str; 9] = [
     " /*!99999 UNSIGNED, */ ",
 ];
 
-pub struct Generator {
+pub(crate) struct Generator {
     pub rng: StdRng,
     rules: BTreeMap<&'static str, Vec<&'static str>>,
     version: Version,
@@ -41,7 +41,7 @@ pub struct Generator {
 }
 
 impl Generator {
-    pub fn new(seed: u64, version: Version, folds_case: bool) -> Generator {
+    pub(crate) fn new(seed: u64, version: Version, folds_case: bool) -> Generator {
         // MariaDB has parts of both dialects, and rejects the rest.
         let foreign: &[&str] = match version {
             Version::Maria10_11 | Version::Maria11_8 => &[],
@@ -82,16 +82,16 @@ impl Generator {
         }
     }
 
-    pub fn one_in(&mut self, n: u32) -> bool {
+    pub(crate) fn one_in(&mut self, n: u32) -> bool {
         self.rng.random_ratio(1, n)
     }
 
-    pub fn pick<T: Clone>(&mut self, choices: &[T]) -> T {
+    pub(crate) fn pick<T: Clone>(&mut self, choices: &[T]) -> T {
         choices.choose(&mut self.rng).expect("a choice").clone()
     }
 
     /// Derives a statement about one of these tables.
-    pub fn statement(&mut self, rule: &str, tables: &Tables) -> String {
+    pub(crate) fn statement(&mut self, rule: &str, tables: &Tables) -> String {
         self.subjects = [(); 2].map(|()| {
             tables
                 .keys()
@@ -123,7 +123,7 @@ impl Generator {
     }
 
     /// Derives a rule that does not depend on the schema.
-    pub fn derive(&mut self, rule: &str) -> String {
+    pub(crate) fn derive(&mut self, rule: &str) -> String {
         self.expand(rule).join(" ")
     }
 

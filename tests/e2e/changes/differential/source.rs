@@ -7,12 +7,12 @@ use mysql::prelude::Queryable;
 use serde_json::{Value, json};
 
 /// A database and a table in it.
-pub type Name = (String, String);
-pub type Tables = BTreeMap<Name, Table>;
-pub type Row = BTreeMap<String, Cell>;
+pub(crate) type Name = (String, String);
+pub(crate) type Tables = BTreeMap<Name, Table>;
+pub(crate) type Row = BTreeMap<String, Cell>;
 
 #[derive(Clone, Debug, Default)]
-pub struct Table {
+pub(crate) struct Table {
     /// Its `SHOW CREATE TABLE`.
     pub definition: Option<String>,
     pub columns: Vec<Column>,
@@ -22,7 +22,7 @@ pub struct Table {
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub struct Column {
+pub(crate) struct Column {
     pub name: String,
     pub column_type: String,
     pub nullable: bool,
@@ -32,7 +32,7 @@ pub struct Column {
 
 /// Groups the types whose values are written and compared in the same way.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Class {
+pub(crate) enum Class {
     Integer,
     Float,
     Double,
@@ -51,24 +51,24 @@ pub enum Class {
 
 /// A value in each form that a line may have. A line gives one form, and the source gives all.
 #[derive(Clone, Debug, Default)]
-pub struct Cell {
+pub(crate) struct Cell {
     pub plain: Option<Value>,
     pub base64: Option<Value>,
     /// The number of an ENUM or SET value.
     pub number: Option<Value>,
 }
 
-pub fn quote(name: &str) -> String {
+pub(crate) fn quote(name: &str) -> String {
     format!("`{}`", name.replace('`', "``"))
 }
 
-pub fn quote_table((database, table): &Name) -> String {
+pub(crate) fn quote_table((database, table): &Name) -> String {
     format!("{}.{}", quote(database), quote(table))
 }
 
 /// Reads all tables of these databases, with their rows. Returns `None` if the server cannot open
 /// one: it accepts some partitioning clauses that it fails to parse again.
-pub fn read_tables(sql: &mut Conn, databases: &[String], before: &Tables) -> Option<Tables> {
+pub(crate) fn read_tables(sql: &mut Conn, databases: &[String], before: &Tables) -> Option<Tables> {
     let mut tables = Tables::new();
     for database in databases {
         for row in texts(sql, &format!("SHOW TABLES FROM {database}")) {
@@ -95,7 +95,7 @@ pub fn read_tables(sql: &mut Conn, databases: &[String], before: &Tables) -> Opt
 
 impl Table {
     /// Whether different keys can have the same text, because members are equal or empty.
-    pub fn has_ambiguous_key(&self) -> bool {
+    pub(crate) fn has_ambiguous_key(&self) -> bool {
         let key = self
             .columns
             .iter()
@@ -148,7 +148,7 @@ impl Table {
         }
     }
 
-    pub fn read_rows(&mut self, sql: &mut Conn, name: &Name) {
+    pub(crate) fn read_rows(&mut self, sql: &mut Conn, name: &Name) {
         let list: Vec<_> = self.columns.iter().map(Column::select_list).collect();
         let rows = texts(
             sql,
@@ -222,7 +222,7 @@ impl Class {
     }
 
     /// Gives equal floating-point numbers the same representation.
-    pub fn normalize(self, value: &Value) -> Value {
+    pub(crate) fn normalize(self, value: &Value) -> Value {
         match (self, value) {
             (Class::Float, Value::Number(n)) => json!(n.as_f64().map(|n| n as f32)),
             (Class::Double, Value::Number(n)) => json!(n.as_f64()),

@@ -10,11 +10,11 @@ use super::generator::Generator;
 use super::source::{Class, Column, Name, Table, Tables, quote, quote_table, read_tables};
 
 /// How often a rejected statement is replaced by another from the same rule.
-pub const ATTEMPTS_MAX: usize = 30;
+pub(crate) const ATTEMPTS_MAX: usize = 30;
 const TABLES_MAX: usize = 3;
 
-pub const RULES: &str = "create create copy alter alter alter alter_many alter_many alter_many alter_keys \
-                     alter_keys alter_keys partition rename remove other";
+pub(crate) const RULES: &str = "create create copy alter alter alter alter_many alter_many alter_many \
+    alter_keys                  alter_keys alter_keys partition rename remove other";
 const SQL_MODES: [&str; 6] = [
     "ANSI_QUOTES",
     "ANSI",
@@ -33,17 +33,17 @@ const EXCHANGE: [&str; 3] = [
 ];
 
 /// Unwinds a workload that has hit a bug of the server.
-pub struct SourceCrashed;
+pub(crate) struct SourceCrashed;
 
 /// The source's tables after a step.
-pub struct Checkpoint {
+pub(crate) struct Checkpoint {
     /// The number in the GTID of the last transaction.
     pub transaction: u64,
     pub statements: Vec<String>,
     pub tables: Tables,
 }
 
-pub struct Workload {
+pub(crate) struct Workload {
     pub generator: Generator,
     version: Version,
     /// Runs DDL under changing session settings.
@@ -58,7 +58,7 @@ pub struct Workload {
 }
 
 impl Workload {
-    pub fn start(source: &Server, seed: u64, folds_case: bool) -> Workload {
+    pub(crate) fn start(source: &Server, seed: u64, folds_case: bool) -> Workload {
         let [ddl, dml] = [(); 2].map(|()| {
             let mut sql = source.connect();
             // Cascades are not logged, so foreign keys must not act.
@@ -100,7 +100,7 @@ impl Workload {
     }
 
     /// Runs one DDL statement, and then changes rows in the tables that it has changed.
-    pub fn step(&mut self) {
+    pub(crate) fn step(&mut self) {
         let rule = match self.tables.len() {
             _ if self.has_broken_table => return,
             0 => "create",
@@ -146,7 +146,7 @@ impl Workload {
         }
     }
 
-    pub fn finish(mut self) -> Vec<Checkpoint> {
+    pub(crate) fn finish(mut self) -> Vec<Checkpoint> {
         for database in self.generator.databases.clone() {
             if let Err(error) = self.ddl.query_drop(format!("DROP DATABASE {database}")) {
                 // MySQL 5.7 cannot drop a table whose definition it has corrupted.
@@ -162,7 +162,7 @@ impl Workload {
     }
 
     /// Chooses the settings for DDL. Returns the character set to send it in, if not UTF-8.
-    pub fn vary_session(&mut self) -> Option<&'static str> {
+    pub(crate) fn vary_session(&mut self) -> Option<&'static str> {
         let g = &mut self.generator;
         let mode = if g.one_in(3) { g.pick(&SQL_MODES) } else { "" };
         let mode = if mode == "MAXDB" && self.version > Version::V5_7 {
@@ -244,7 +244,7 @@ impl Workload {
         }
     }
 
-    pub fn insert(&mut self, table: &str, columns: &[&Column]) -> String {
+    pub(crate) fn insert(&mut self, table: &str, columns: &[&Column]) -> String {
         let names: Vec<_> = columns.iter().map(|column| quote(&column.name)).collect();
         let values: Vec<_> = columns.iter().map(|column| self.value(column)).collect();
         let verb = self.generator.pick(&["INSERT", "INSERT IGNORE", "REPLACE"]);
@@ -255,7 +255,7 @@ impl Workload {
         )
     }
 
-    pub fn change(&mut self, table: &str, columns: &[&Column]) -> String {
+    pub(crate) fn change(&mut self, table: &str, columns: &[&Column]) -> String {
         let g = &mut self.generator;
         if g.one_in(5) {
             return format!("DELETE FROM {table} LIMIT 1");
@@ -305,20 +305,20 @@ impl Workload {
         })
     }
 
-    pub fn run_ddl(&mut self, statement: String) -> bool {
+    pub(crate) fn run_ddl(&mut self, statement: String) -> bool {
         is_accepted(&mut self.ddl, &statement)
             .then(|| self.statements.push(statement))
             .is_some()
     }
 
-    pub fn run_dml(&mut self, statement: String) -> bool {
+    pub(crate) fn run_dml(&mut self, statement: String) -> bool {
         is_accepted(&mut self.dml, &statement)
             .then(|| self.statements.push(statement))
             .is_some()
     }
 
     /// The client library sends only UTF-8, so the server converts the statement.
-    pub fn run_encoded(&mut self, statement: String, charset: &str) -> bool {
+    pub(crate) fn run_encoded(&mut self, statement: String, charset: &str) -> bool {
         let pieces = statement.split('\\').map(|piece| {
             let hex: String = piece.bytes().map(|byte| format!("{byte:02x}")).collect();
             format!(", CONVERT(_utf8mb4 x'{hex}' USING {charset})")
@@ -357,7 +357,7 @@ impl Workload {
 }
 
 /// Returns the number at the end of a GTID or a GTID set.
-pub fn last_number(gtids: &str) -> u64 {
+pub(crate) fn last_number(gtids: &str) -> u64 {
     gtids
         .rsplit([':', '-'])
         .next()

@@ -6,10 +6,10 @@ use kingbus_harness::kafka::Record;
 use serde_json::{Value, json};
 
 /// The fields of `source` that differ between two servers.
-pub const POSITION: [&str; 4] = ["server_id", "gtid", "file", "pos"];
+pub(crate) const POSITION: [&str; 4] = ["server_id", "gtid", "file", "pos"];
 
 /// Omits Debezium's snapshot. The topics lose their prefix, and a schema is kept only where it changes.
-pub fn comparable(records: &[Record], ignored: &[&str]) -> Vec<Value> {
+pub(crate) fn comparable(records: &[Record], ignored: &[&str]) -> Vec<Value> {
     let mut last_schema = Value::Null;
     let mut all = Vec::new();
     for record in records {
@@ -67,7 +67,7 @@ fn blank(object: &mut Value, fields: &[&str]) {
 }
 
 /// Returns lines of the form `TABLE.PATH: kingbus, Debezium`.
-pub fn differences(ours: &[Value], theirs: &[Value]) -> BTreeSet<String> {
+pub(crate) fn differences(ours: &[Value], theirs: &[Value]) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
     for (ours, theirs) in ours.iter().zip(theirs) {
         let topic = ours["topic"].as_str().expect("a topic");

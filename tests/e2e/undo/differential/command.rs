@@ -18,7 +18,7 @@ const CLIENT_OPTIONS: [&str; 4] = [
     "--init-command=SET time_zone = '-09:30', sql_mode = 'ANSI', foreign_key_checks = 0",
 ];
 
-pub struct Undo {
+pub(crate) struct Undo {
     pub arguments: Vec<String>,
     pub on_conflict: &'static str,
     pub ignored: Vec<&'static str>,
@@ -26,14 +26,14 @@ pub struct Undo {
     client_option: Option<&'static str>,
 }
 
-pub struct Output {
+pub(crate) struct Output {
     pub text: String,
     pub is_success: bool,
     pub is_from_script: bool,
 }
 
 #[derive(Default)]
-pub struct Listing {
+pub(crate) struct Listing {
     pub skipped: BTreeSet<Label>,
     pub dangling: BTreeSet<Label>,
     pub differs: BTreeSet<Label>,
@@ -42,7 +42,7 @@ pub struct Listing {
 }
 
 impl Undo {
-    pub fn generate(rng: &mut Rng, stage: &Stage, database: &str, gtids: String) -> Undo {
+    pub(crate) fn generate(rng: &mut Rng, stage: &Stage, database: &str, gtids: String) -> Undo {
         let mut arguments = vec!["undo".to_owned(), gtids];
         let client_option = one_in(rng, 2).then(|| *rng.pick(&CLIENT_OPTIONS));
         if client_option.is_none() {
@@ -65,7 +65,7 @@ impl Undo {
         }
     }
 
-    pub fn run(&self, stage: &Stage, transcript: &mut Vec<String>) -> Output {
+    pub(crate) fn run(&self, stage: &Stage, transcript: &mut Vec<String>) -> Output {
         let ignored = self.ignored.join(",");
         let mut arguments: Vec<_> = self.arguments.iter().map(String::as_str).collect();
         arguments.extend(["--on-conflict", self.on_conflict]);
@@ -103,7 +103,7 @@ impl Undo {
 
 impl Output {
     /// Whether a refusal advises this value of `--ignore`.
-    pub fn advises(&self, obstacle: &str) -> bool {
+    pub(crate) fn advises(&self, obstacle: &str) -> bool {
         let advice = self.text.split("add --ignore ").skip(1);
         advice
             .filter_map(|rest| rest.split_whitespace().next())
@@ -111,14 +111,14 @@ impl Output {
     }
 
     /// Returns N of "N of M row changes are committed".
-    pub fn committed(&self) -> Option<usize> {
+    pub(crate) fn committed(&self) -> Option<usize> {
         let (start, _) = self.text.split_once(" row changes are committed")?;
         start.split_whitespace().nth_back(2)?.parse().ok()
     }
 }
 
 impl Listing {
-    pub fn add(&mut self, output: &Output) {
+    pub(crate) fn add(&mut self, output: &Output) {
         let mut header = "";
         for line in output.text.lines() {
             if matches!(line, "skipped" | "dangling" | "differs") {

@@ -10,7 +10,7 @@ use super::schema::{GENERATED, Schema, UNDO_MARK};
 use super::snapshot::{Change, Label, Row, Snapshot, has_null, refers, same_key};
 use super::workload::Step;
 
-pub struct Model<'a> {
+pub(crate) struct Model<'a> {
     pub schema: &'a Schema,
     pub mistake: &'a Mistake,
     pub overwrites: bool,
@@ -21,7 +21,7 @@ pub struct Model<'a> {
 }
 
 #[derive(Clone, Default, PartialEq)]
-pub struct Expectation<'a> {
+pub(crate) struct Expectation<'a> {
     pub snapshot: Snapshot,
     pub skipped: Vec<&'a Change>,
     pub writes: Vec<Change>,
@@ -37,7 +37,7 @@ struct Choice {
 }
 
 impl<'a> Model<'a> {
-    pub fn expectations(&self) -> Vec<Expectation<'a>> {
+    pub(crate) fn expectations(&self) -> Vec<Expectation<'a>> {
         let mut states = vec![Expectation {
             snapshot: self.mistake.current.clone(),
             ..Expectation::default()
@@ -65,7 +65,7 @@ impl<'a> Model<'a> {
     }
 
     /// Whether `stop` has a reason to fail.
-    pub fn has_conflict(&self) -> bool {
+    pub(crate) fn has_conflict(&self) -> bool {
         let mut state = Expectation {
             snapshot: self.mistake.current.clone(),
             ..Expectation::default()

@@ -4,7 +4,7 @@ use super::schema::{Column, Schema, Trigger};
 use super::snapshot::{Change, NULL, Snapshot};
 use super::workload::Step;
 
-pub struct Mistake {
+pub(crate) struct Mistake {
     pub steps: Vec<Step>,
     pub logs_cascades: bool,
     pub has_later_writes: bool,
@@ -13,17 +13,17 @@ pub struct Mistake {
 }
 
 impl Mistake {
-    pub fn logged<'a>(&self, step: &'a Step) -> Vec<&'a Change> {
+    pub(crate) fn logged<'a>(&self, step: &'a Step) -> Vec<&'a Change> {
         let cascades = step.cascades.iter().filter(|_| self.logs_cascades);
         [&step.change].into_iter().chain(cascades).collect()
     }
 
-    pub fn changes(&self) -> impl Iterator<Item = &Change> {
+    pub(crate) fn changes(&self) -> impl Iterator<Item = &Change> {
         self.steps.iter().flat_map(|step| self.logged(step))
     }
 
     /// Whether a table is restored without foreign key checks.
-    pub fn is_unchecked(&self, schema: &Schema, table: usize) -> bool {
+    pub(crate) fn is_unchecked(&self, schema: &Schema, table: usize) -> bool {
         let mut family = vec![table];
         family.extend(schema.references_from(table).map(|key| key.parent));
         family.extend(schema.references_to(table).map(|key| key.child));
@@ -33,7 +33,7 @@ impl Mistake {
     }
 
     /// Returns the triggers that an undo can fire.
-    pub fn triggers(&self, schema: &Schema, overwrites: bool) -> Vec<Trigger> {
+    pub(crate) fn triggers(&self, schema: &Schema, overwrites: bool) -> Vec<Trigger> {
         let mut triggers = Vec::new();
         for change in self.changes() {
             let table = &schema.tables[change.table];
@@ -48,14 +48,14 @@ impl Mistake {
         triggers
     }
 
-    pub fn lacks_rows(&self, schema: &Schema) -> bool {
+    pub(crate) fn lacks_rows(&self, schema: &Schema) -> bool {
         self.steps
             .iter()
             .any(|step| !step.cascades.is_empty() && self.may_lack_rows(schema, step))
     }
 
     /// Whether a step can have unlogged cascades that the server does not reverse.
-    pub fn may_lack_rows(&self, schema: &Schema, step: &Step) -> bool {
+    pub(crate) fn may_lack_rows(&self, schema: &Schema, step: &Step) -> bool {
         if self.logs_cascades || !step.is_checked {
             return false;
         }

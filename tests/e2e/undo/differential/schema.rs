@@ -5,16 +5,16 @@
 
 use kingbus_fixtures::rng::Rng;
 
-pub type Column = &'static str;
+pub(crate) type Column = &'static str;
 
 /// The table that audit triggers write. The workload leaves it alone.
-pub const AUDIT: usize = 0;
+pub(crate) const AUDIT: usize = 0;
 
 /// The `mark` that a trigger writes in any session but the workload's.
-pub const UNDO_MARK: &str = "-1";
+pub(crate) const UNDO_MARK: &str = "-1";
 
 /// The name, base column and definition of each generated column.
-pub const GENERATED: [(Column, Column, &str); 3] = [
+pub(crate) const GENERATED: [(Column, Column, &str); 3] = [
     ("successor", "n", "INT AS (n + 1) VIRTUAL"),
     ("twice", "n", "INT AS (n * 2) STORED"),
     ("due_day", "due", "DATE AS (DATE(due)) STORED"),
@@ -29,14 +29,14 @@ const RULES: [&str; 6] = [
     "NO ACTION",
 ];
 
-pub struct Schema {
+pub(crate) struct Schema {
     pub tables: Vec<Table>,
     pub foreign_keys: Vec<ForeignKey>,
     pub has_text_keys: bool,
 }
 
 #[derive(Default)]
-pub struct Table {
+pub(crate) struct Table {
     pub columns: Vec<(Column, &'static str)>,
     /// The primary key comes first. A table without one has no unique keys.
     pub unique_keys: Vec<Vec<Column>>,
@@ -44,13 +44,13 @@ pub struct Table {
 }
 
 #[derive(Clone, Copy)]
-pub struct Trigger {
+pub(crate) struct Trigger {
     pub event: &'static str,
     /// Whether it changes `NEW`. Otherwise, it writes the audit table.
     pub changes_row: bool,
 }
 
-pub struct ForeignKey {
+pub(crate) struct ForeignKey {
     pub child: usize,
     pub columns: Vec<Column>,
     pub parent: usize,
@@ -59,12 +59,12 @@ pub struct ForeignKey {
     pub on_update: &'static str,
 }
 
-pub fn one_in(rng: &mut Rng, count: u64) -> bool {
+pub(crate) fn one_in(rng: &mut Rng, count: u64) -> bool {
     rng.below(count) == 0
 }
 
 impl Schema {
-    pub fn generate(rng: &mut Rng) -> Schema {
+    pub(crate) fn generate(rng: &mut Rng) -> Schema {
         let audit = Table {
             columns: ["id", "rid", "n", "mark"]
                 .map(|name| (name, "INT DEFAULT 0"))
@@ -100,24 +100,24 @@ impl Schema {
         schema
     }
 
-    pub fn pick_table(&self, rng: &mut Rng) -> usize {
+    pub(crate) fn pick_table(&self, rng: &mut Rng) -> usize {
         rng.range(1, self.tables.len() as u64 - 1) as usize
     }
 
-    pub fn references_from(&self, child: usize) -> impl Iterator<Item = &ForeignKey> {
+    pub(crate) fn references_from(&self, child: usize) -> impl Iterator<Item = &ForeignKey> {
         self.foreign_keys
             .iter()
             .filter(move |key| key.child == child)
     }
 
-    pub fn references_to(&self, parent: usize) -> impl Iterator<Item = &ForeignKey> {
+    pub(crate) fn references_to(&self, parent: usize) -> impl Iterator<Item = &ForeignKey> {
         self.foreign_keys
             .iter()
             .filter(move |key| key.parent == parent)
     }
 
     /// Returns the DDL, which needs `foreign_key_checks = 0`.
-    pub fn statements(&self) -> Vec<String> {
+    pub(crate) fn statements(&self) -> Vec<String> {
         let mut statements = Vec::new();
         for (number, table) in self.tables.iter().enumerate() {
             let mut parts: Vec<_> = table
@@ -226,16 +226,16 @@ impl Table {
         }
     }
 
-    pub fn is_keyless(&self) -> bool {
+    pub(crate) fn is_keyless(&self) -> bool {
         self.unique_keys.is_empty()
     }
 
-    pub fn trigger_on(&self, event: &str) -> Option<Trigger> {
+    pub(crate) fn trigger_on(&self, event: &str) -> Option<Trigger> {
         self.trigger.filter(|trigger| trigger.event == event)
     }
 
     /// Returns the columns by which an undo lists a row.
-    pub fn label_columns(&self) -> &[Column] {
+    pub(crate) fn label_columns(&self) -> &[Column] {
         self.unique_keys
             .first()
             .map_or(&["id", "rid", "n", "mark"], Vec::as_slice)
@@ -260,7 +260,7 @@ impl Trigger {
 }
 
 impl ForeignKey {
-    pub fn is_unique(&self) -> bool {
+    pub(crate) fn is_unique(&self) -> bool {
         self.referenced != ["g"]
     }
 

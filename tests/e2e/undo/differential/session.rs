@@ -32,7 +32,7 @@ const GLOBALS: [(&str, &[&str]); 7] = [
 ];
 
 /// The application's connection. It also reads all snapshots, so that their values are comparable.
-pub struct Session {
+pub(crate) struct Session {
     pub connection: Conn,
     pub schema: Schema,
     pub transcript: Vec<String>,
@@ -42,7 +42,7 @@ pub struct Session {
 
 impl Session {
     /// Returns `None` if the server rejects the schema, as MariaDB does with a few foreign keys.
-    pub fn start(server: &Server, rng: &mut Rng, database: &str) -> Option<Session> {
+    pub(crate) fn start(server: &Server, rng: &mut Rng, database: &str) -> Option<Session> {
         let global_zone = *rng.pick(&["+00:00", "+08:00", "-07:00"]);
         let zone = *rng.pick(&[global_zone, global_zone, global_zone, "+00:00", "+05:30"]);
         let schema = Schema::generate(rng);
@@ -80,7 +80,7 @@ impl Session {
         Some(session)
     }
 
-    pub fn run(&mut self, sql: &str) {
+    pub(crate) fn run(&mut self, sql: &str) {
         self.transcript.push(format!("{sql};"));
         if let Err(error) = self.connection.query_drop(sql) {
             panic!("{}\n{error}", self.transcript.join("\n"));
@@ -88,7 +88,7 @@ impl Session {
     }
 
     /// Returns whether the server accepted the statement.
-    pub fn try_run(&mut self, sql: &str) -> bool {
+    pub(crate) fn try_run(&mut self, sql: &str) -> bool {
         let is_accepted = self.connection.query_drop(sql).is_ok();
         if is_accepted {
             self.transcript.push(format!("{sql};"));
@@ -96,11 +96,11 @@ impl Session {
         is_accepted
     }
 
-    pub fn snapshot(&mut self) -> Snapshot {
+    pub(crate) fn snapshot(&mut self) -> Snapshot {
         Snapshot::read(&mut self.connection, &self.schema)
     }
 
-    pub fn drop_triggers(&mut self) {
+    pub(crate) fn drop_triggers(&mut self) {
         for table in 0..self.schema.tables.len() {
             if self.schema.tables[table].trigger.take().is_some() {
                 self.run(&format!("DROP TRIGGER on_t{table}"));

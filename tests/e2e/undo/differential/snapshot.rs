@@ -7,27 +7,27 @@ use mysql::prelude::Queryable;
 
 use super::schema::{Column, ForeignKey, Schema};
 
-pub const NULL: &str = "NULL";
+pub(crate) const NULL: &str = "NULL";
 
-pub type Row = BTreeMap<Column, String>;
+pub(crate) type Row = BTreeMap<Column, String>;
 
 /// The words by which an undo lists a row, such as `t1` and `id=2`.
-pub type Label = BTreeSet<String>;
+pub(crate) type Label = BTreeSet<String>;
 
 #[derive(Clone, Default, PartialEq)]
-pub struct Snapshot {
+pub(crate) struct Snapshot {
     pub tables: Vec<Vec<Row>>,
 }
 
 #[derive(Clone, PartialEq)]
-pub struct Change {
+pub(crate) struct Change {
     pub table: usize,
     pub before: Option<Row>,
     pub after: Option<Row>,
 }
 
 impl Snapshot {
-    pub fn read(connection: &mut Conn, schema: &Schema) -> Snapshot {
+    pub(crate) fn read(connection: &mut Conn, schema: &Schema) -> Snapshot {
         let text = |value| mysql::from_value::<Option<String>>(value).unwrap_or(NULL.to_owned());
         let mut tables = Vec::new();
         for (number, table) in schema.tables.iter().enumerate() {
@@ -40,13 +40,13 @@ impl Snapshot {
         Snapshot { tables }
     }
 
-    pub fn rows(&self) -> impl Iterator<Item = (usize, &Row)> {
+    pub(crate) fn rows(&self) -> impl Iterator<Item = (usize, &Row)> {
         let tables = self.tables.iter().enumerate();
         tables.flat_map(|(table, rows)| rows.iter().map(move |row| (table, row)))
     }
 
     /// Returns the rows that differ, paired by `rid`.
-    pub fn changes_to(&self, newer: &Snapshot) -> Vec<Change> {
+    pub(crate) fn changes_to(&self, newer: &Snapshot) -> Vec<Change> {
         let mut changes = Vec::new();
         for (table, rows) in self.tables.iter().enumerate() {
             let mut added: Vec<_> = newer.tables[table].iter().collect();
@@ -71,20 +71,20 @@ impl Snapshot {
         changes
     }
 
-    pub fn apply(&mut self, change: &Change) {
+    pub(crate) fn apply(&mut self, change: &Change) {
         let rows = &mut self.tables[change.table];
         take(rows, |row| Some(row) == change.before.as_ref());
         rows.extend(change.after.clone());
     }
 
-    pub fn parent(&self, key: &ForeignKey, child: &Row) -> Option<&Row> {
+    pub(crate) fn parent(&self, key: &ForeignKey, child: &Row) -> Option<&Row> {
         self.tables[key.parent]
             .iter()
             .find(|parent| refers(key, child, parent))
     }
 
     /// Returns the references that dangle, and did not in `older`.
-    pub fn new_orphans<'a>(
+    pub(crate) fn new_orphans<'a>(
         &'a self,
         older: &Snapshot,
         schema: &'a Schema,
@@ -108,20 +108,20 @@ impl Snapshot {
 }
 
 impl Change {
-    pub fn images(&self) -> impl Iterator<Item = &Row> {
+    pub(crate) fn images(&self) -> impl Iterator<Item = &Row> {
         self.after.iter().chain(&self.before)
     }
 
     /// Returns the row after the change, or the deleted row.
-    pub fn row(&self) -> &Row {
+    pub(crate) fn row(&self) -> &Row {
         self.images().next().expect("an image")
     }
 
-    pub fn label(&self, schema: &Schema) -> Label {
+    pub(crate) fn label(&self, schema: &Schema) -> Label {
         label(schema, self.table, self.row())
     }
 
-    pub fn alters(&self, columns: &[Column]) -> bool {
+    pub(crate) fn alters(&self, columns: &[Column]) -> bool {
         match (&self.before, &self.after) {
             (Some(before), Some(after)) => {
                 columns.iter().any(|column| before[column] != after[column])
@@ -131,11 +131,11 @@ impl Change {
     }
 }
 
-pub fn label(schema: &Schema, table: usize, row: &Row) -> Label {
+pub(crate) fn label(schema: &Schema, table: usize, row: &Row) -> Label {
     label_by(schema.tables[table].label_columns(), table, row)
 }
 
-pub fn label_by(columns: &[Column], table: usize, row: &Row) -> Label {
+pub(crate) fn label_by(columns: &[Column], table: usize, row: &Row) -> Label {
     columns
         .iter()
         .map(|column| format!("{column}={}", row[column]))
@@ -143,17 +143,17 @@ pub fn label_by(columns: &[Column], table: usize, row: &Row) -> Label {
         .collect()
 }
 
-pub fn has_null(columns: &[Column], row: &Row) -> bool {
+pub(crate) fn has_null(columns: &[Column], row: &Row) -> bool {
     columns.iter().any(|column| row[column] == NULL)
 }
 
-pub fn same_key(columns: &[Column], left: &Row, right: &Row) -> bool {
+pub(crate) fn same_key(columns: &[Column], left: &Row, right: &Row) -> bool {
     columns
         .iter()
         .all(|column| sql_equals(&left[column], &right[column]))
 }
 
-pub fn refers(key: &ForeignKey, child: &Row, parent: &Row) -> bool {
+pub(crate) fn refers(key: &ForeignKey, child: &Row, parent: &Row) -> bool {
     let mut pairs = key.columns.iter().zip(&key.referenced);
     pairs.all(|(column, referenced)| sql_equals(&child[column], &parent[referenced]))
 }

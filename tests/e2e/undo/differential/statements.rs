@@ -5,20 +5,20 @@ use kingbus_fixtures::rng::Rng;
 use super::schema::{Column, ForeignKey, Schema, one_in};
 use super::snapshot::{Change, NULL, Row, Snapshot};
 
-pub struct Statement {
+pub(crate) struct Statement {
     pub table: usize,
     pub sql: String,
     /// Statements that have the same effect, one row at a time.
     pub parts: Vec<Part>,
 }
 
-pub struct Part {
+pub(crate) struct Part {
     pub sql: String,
     /// Selects the existing row that it changes.
     pub condition: String,
 }
 
-pub struct Generator<'a> {
+pub(crate) struct Generator<'a> {
     pub rng: &'a mut Rng,
     pub schema: &'a Schema,
     pub snapshot: Snapshot,
@@ -30,7 +30,7 @@ pub struct Generator<'a> {
 }
 
 impl Generator<'_> {
-    pub fn any(&mut self) -> Vec<Statement> {
+    pub(crate) fn any(&mut self) -> Vec<Statement> {
         let statement = match self.rng.weighted(&[4, 2, 5, 4, 5, 2, 1]) {
             0 => return self.insert(),
             1 => self.replace(),
@@ -43,7 +43,7 @@ impl Generator<'_> {
         vec![statement]
     }
 
-    pub fn insert(&mut self) -> Vec<Statement> {
+    pub(crate) fn insert(&mut self) -> Vec<Statement> {
         let row = self.new_row();
         let sql = format!("INSERT INTO t{} SET {}", self.table, assignments(&row));
         let copies = if self.schema.tables[self.table].is_keyless() {
@@ -56,7 +56,7 @@ impl Generator<'_> {
             .collect()
     }
 
-    pub fn update_values(&mut self) -> Statement {
+    pub(crate) fn update_values(&mut self) -> Statement {
         let mut values = Row::new();
         for _ in 0..self.rng.range(1, 2) {
             let column = *self.rng.pick(&["n", "size", "note", "due"]);
@@ -65,7 +65,7 @@ impl Generator<'_> {
         self.update(&assignments(&values))
     }
 
-    pub fn update_reference(&mut self) -> Statement {
+    pub(crate) fn update_reference(&mut self) -> Statement {
         let keys: Vec<_> = self.schema.references_from(self.table).collect();
         if keys.is_empty() {
             return self.update_values();

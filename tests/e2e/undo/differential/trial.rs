@@ -13,11 +13,11 @@ use super::session::Session;
 use super::snapshot::{Change, Label, Snapshot, label, label_by};
 
 /// The outcome of an undo that did no harm, but failed although it could have succeeded.
-pub const REFUSED: &str = "refused without need";
+pub(crate) const REFUSED: &str = "refused without need";
 
 const ATTEMPTS_MAX: usize = 8;
 
-pub struct Trial {
+pub(crate) struct Trial {
     pub rng: Rng,
     pub session: Session,
     pub mistake: Mistake,
@@ -30,7 +30,7 @@ pub struct Trial {
 }
 
 impl Trial {
-    pub fn run(&mut self, stage: &Stage) {
+    pub(crate) fn run(&mut self, stage: &Stage) {
         let mut fallback = self.undo.on_conflict;
         if fallback == "stop" {
             fallback = *self.rng.pick(&["skip", "overwrite"]);

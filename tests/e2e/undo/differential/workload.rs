@@ -14,7 +14,7 @@ use super::statements::{Generator, Part, Statement};
 const ATTEMPTS_MAX: usize = 100;
 
 /// A row change of the mistake.
-pub struct Step {
+pub(crate) struct Step {
     pub change: Change,
     pub cascades: Vec<Change>,
     pub is_checked: bool,
@@ -22,7 +22,7 @@ pub struct Step {
     pub before: Snapshot,
 }
 
-pub struct Workload<'a> {
+pub(crate) struct Workload<'a> {
     pub rng: &'a mut Rng,
     pub session: &'a mut Session,
     pub serial: u64,
@@ -30,7 +30,7 @@ pub struct Workload<'a> {
 }
 
 impl Workload<'_> {
-    pub fn populate(&mut self) {
+    pub(crate) fn populate(&mut self) {
         let tables = 1..self.session.schema.tables.len();
         self.tick();
         self.session.run("BEGIN");
@@ -46,7 +46,7 @@ impl Workload<'_> {
         self.session.run("COMMIT");
     }
 
-    pub fn make_mistake(&mut self) {
+    pub(crate) fn make_mistake(&mut self) {
         let transcript = self.session.transcript.clone();
         self.session.run("BEGIN");
         let script = self.rehearse_mistake();
@@ -62,7 +62,7 @@ impl Workload<'_> {
         assert!(rehearsed.changes_to(&self.session.snapshot()).is_empty());
     }
 
-    pub fn write_later(&mut self) {
+    pub(crate) fn write_later(&mut self) {
         let keeps_keys = one_in(self.rng, 5);
         for _ in 0..*self.rng.pick(&[0, 2, 5, 9]) {
             self.tick();

@@ -36,11 +36,11 @@ pub(super) struct Ports {
 }
 
 impl Ports {
-    pub fn free() -> Ports {
+    pub(crate) fn free() -> Ports {
         Ports::new([(); 4].map(|()| ports::free()))
     }
 
-    pub fn new([client, direct, sasl, controller]: [u16; 4]) -> Ports {
+    pub(crate) fn new([client, direct, sasl, controller]: [u16; 4]) -> Ports {
         Ports {
             client,
             advertised: client,
@@ -59,7 +59,7 @@ pub(super) struct Server {
 
 impl Server {
     /// Writes the configuration and creates the data directory.
-    pub fn format(&self, id: usize, all: &[Ports], ca: Option<&Path>, extra: &[&str]) {
+    pub(crate) fn format(&self, id: usize, all: &[Ports], ca: Option<&Path>, extra: &[&str]) {
         let file = self.directory.join("server.properties");
         let properties = [
             COMMON,
@@ -114,28 +114,28 @@ impl Server {
         )
     }
 
-    pub fn command(&self) -> Command {
+    pub(crate) fn command(&self) -> Command {
         let mut command = java(&self.directory, "kafka.Kafka");
         command.arg(self.directory.join("server.properties"));
         command
     }
 
-    pub fn start(&self) -> Process {
+    pub(crate) fn start(&self) -> Process {
         Process::start("kafka", self.command(), &self.log())
     }
 
-    pub fn log(&self) -> PathBuf {
+    pub(crate) fn log(&self) -> PathBuf {
         self.directory.join("kafka.log")
     }
 
     /// Returns how many times the broker has finished starting.
-    pub fn starts(&self) -> usize {
+    pub(crate) fn starts(&self) -> usize {
         tail(&self.log(), usize::MAX)
             .matches("Kafka Server started")
             .count()
     }
 
-    pub fn wait_started(&self, starts: usize, mut has_exited: impl FnMut() -> bool) {
+    pub(crate) fn wait_started(&self, starts: usize, mut has_exited: impl FnMut() -> bool) {
         wait::until("Kafka has started", || {
             if has_exited() {
                 let log = tail(&self.log(), 200);

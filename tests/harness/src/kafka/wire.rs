@@ -11,7 +11,7 @@ use crate::wait;
 pub(super) struct Request(Vec<u8>);
 
 impl Request {
-    pub fn new(api_key: i16, version: i16) -> Request {
+    pub(crate) fn new(api_key: i16, version: i16) -> Request {
         Request(Vec::new())
             .int16(api_key)
             .int16(version)
@@ -19,31 +19,31 @@ impl Request {
             .string("harness")
     }
 
-    pub fn bytes(mut self, bytes: &[u8]) -> Request {
+    pub(crate) fn bytes(mut self, bytes: &[u8]) -> Request {
         self.0.extend_from_slice(bytes);
         self
     }
 
-    pub fn int16(self, number: i16) -> Request {
+    pub(crate) fn int16(self, number: i16) -> Request {
         self.bytes(&number.to_be_bytes())
     }
 
-    pub fn int32(self, number: i32) -> Request {
+    pub(crate) fn int32(self, number: i32) -> Request {
         self.bytes(&number.to_be_bytes())
     }
 
-    pub fn string(self, text: &str) -> Request {
+    pub(crate) fn string(self, text: &str) -> Request {
         self.int16(text.len() as i16).bytes(text.as_bytes())
     }
 
     /// Appends the length of a compact array or string.
-    pub fn compact_length(self, length: usize) -> Request {
+    pub(crate) fn compact_length(self, length: usize) -> Request {
         assert!(length < 127, "the length needs more than one byte");
         self.bytes(&[length as u8 + 1])
     }
 
     /// Returns the response after its correlation ID and throttle time, or `None` if the broker is down.
-    pub fn send(&self, port: u16) -> Option<Bytes> {
+    pub(crate) fn send(&self, port: u16) -> Option<Bytes> {
         let mut stream = TcpStream::connect(("127.0.0.1", port)).ok()?;
         stream.set_read_timeout(Some(wait::timeout())).ok()?;
         let mut length = (self.0.len() as u32).to_be_bytes();

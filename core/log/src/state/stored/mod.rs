@@ -6,24 +6,24 @@
 //! the same format in all versions. State is written in the current cluster version.
 
 mod command;
-pub mod v1;
-pub mod v2;
-pub mod v3;
-pub mod v4;
-pub mod v5;
-pub mod v6;
+pub(crate) mod v1;
+pub(crate) mod v2;
+pub(crate) mod v3;
+pub(crate) mod v4;
+pub(crate) mod v5;
+pub(crate) mod v6;
 
 use kingbus_base::version::{Unreadable, Version};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 /// Encodes `head` followed by `body` (postcard).
-pub fn encode(head: &[u8], body: &impl Serialize) -> Vec<u8> {
+pub(crate) fn encode(head: &[u8], body: &impl Serialize) -> Vec<u8> {
     postcard::to_extend(body, head.to_vec()).expect("stored types are always encodable")
 }
 
 /// Decodes a complete body. Missing or trailing bytes are an error.
-pub fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, Unreadable> {
+pub(crate) fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, Unreadable> {
     match postcard::take_from_bytes(body) {
         Ok((value, [])) => Ok(value),
         Ok((_, more)) => Err(format!("{} unexpected trailing bytes", more.len()).into()),
@@ -33,7 +33,7 @@ pub fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, Unreadable> {
 
 /// Splits a stored value into its version and the remaining bytes. The first byte encodes the
 /// version, with `first` standing for version 1.
-pub fn version<'a>(
+pub(crate) fn version<'a>(
     what: &'static str,
     bytes: &'a [u8],
     first: u8,

@@ -91,7 +91,7 @@ pub struct Checkpoint {
 }
 
 #[derive(Serialize, Deserialize)]
-pub struct LogStart {
+pub(crate) struct LogStart {
     pub first: SegmentId,
     pub base: Option<Base>,
 }
@@ -264,7 +264,7 @@ impl From<Identity> for catalog::Identity {
 }
 
 /// Converts a membership to its stored format.
-pub fn members(of: &Members) -> Vec<Member> {
+pub(crate) fn members(of: &Members) -> Vec<Member> {
     let founder = of.founder().map(|disk| Member {
         id: NodeId(0),
         address: String::new(),

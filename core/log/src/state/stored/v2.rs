@@ -102,7 +102,7 @@ pub struct Checkpoint {
 }
 
 #[derive(Serialize, Deserialize)]
-pub struct LogStart {
+pub(crate) struct LogStart {
     pub first: SegmentId,
     pub base: Option<Base>,
 }

@@ -18,7 +18,7 @@ use crate::state::intents::Intents;
 use crate::state::meta::LastTransaction;
 
 #[derive(Default, PartialEq, Serialize, Deserialize)]
-pub struct Extension {
+pub(crate) struct Extension {
     attaches: bool,
     intents: Intents,
     stood_down: Option<StandDown>,
@@ -95,7 +95,7 @@ impl Extension {
 
 /// Encodes a state of version 2 or later. `first` is the prefix byte of version 1, and `body`
 /// contains the version 2 part of `applied`.
-pub fn encode(first: u8, body: &impl Serialize, applied: &Applied) -> Vec<u8> {
+pub(crate) fn encode(first: u8, body: &impl Serialize, applied: &Applied) -> Vec<u8> {
     let bytes = super::encode(&[first + applied.cluster_version.0 - 1], body);
     match Extensions::of(applied) {
         extensions if extensions.is_empty() => bytes,
@@ -104,7 +104,7 @@ pub fn encode(first: u8, body: &impl Serialize, applied: &Applied) -> Vec<u8> {
 }
 
 /// Decodes the output of [`encode`], without its prefix byte.
-pub fn decode<T: DeserializeOwned>(
+pub(crate) fn decode<T: DeserializeOwned>(
     version: Version,
     body: &[u8],
 ) -> Result<(T, Extensions), Unreadable> {

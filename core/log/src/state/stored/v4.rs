@@ -19,7 +19,7 @@ use crate::state::schemas::Tracking;
 use crate::state::streams::{Placement, Registry, RegistryChange};
 
 #[derive(Default, PartialEq, Serialize, Deserialize)]
-pub struct Extension {
+pub(crate) struct Extension {
     schema_tracking: Tracking,
     cdc: Cdc,
     registry: Registry,
@@ -105,7 +105,7 @@ impl Extension {
 
 /// Encodes a state of version 2 or later. `first` is the prefix byte of version 1, and `body`
 /// contains the version 2 part of `applied`.
-pub fn encode(first: u8, body: &impl Serialize, applied: &Applied) -> Vec<u8> {
+pub(crate) fn encode(first: u8, body: &impl Serialize, applied: &Applied) -> Vec<u8> {
     let Some(extensions) = Extensions::of(applied) else {
         return v3::encode(first, body, applied);
     };
@@ -120,7 +120,7 @@ pub fn encode(first: u8, body: &impl Serialize, applied: &Applied) -> Vec<u8> {
 }
 
 /// Decodes the output of [`encode`], without its prefix byte.
-pub fn decode<T: DeserializeOwned>(
+pub(crate) fn decode<T: DeserializeOwned>(
     version: Version,
     body: &[u8],
 ) -> Result<(T, Extensions), Unreadable> {

@@ -140,7 +140,7 @@ impl Extensions {
 
 /// Encodes a state of version 2 or later. `first` is the prefix byte of version 1, and `body`
 /// contains the version 2 part of `applied`.
-pub fn encode(first: u8, body: &impl Serialize, applied: &Applied) -> Vec<u8> {
+pub(crate) fn encode(first: u8, body: &impl Serialize, applied: &Applied) -> Vec<u8> {
     let Some(extensions) = Extensions::of(applied) else {
         return v5::encode(first, body, applied);
     };
@@ -151,7 +151,7 @@ pub fn encode(first: u8, body: &impl Serialize, applied: &Applied) -> Vec<u8> {
 }
 
 /// Decodes the output of [`encode`], without its prefix byte.
-pub fn decode<T: DeserializeOwned>(
+pub(crate) fn decode<T: DeserializeOwned>(
     version: Version,
     body: &[u8],
 ) -> Result<(T, Extensions), Unreadable> {

@@ -27,7 +27,7 @@ use crate::terminal::output::{done, message, response};
 const CHECKS_SHOWN_MAX: usize = 10;
 
 #[derive(Debug, Subcommand)]
-pub enum SinkCommand {
+pub(crate) enum SinkCommand {
     /// List the sinks, with their state, lag and rate
     List(NodeArgs),
     /// Show a sink's settings, position, tables and errors
@@ -82,7 +82,7 @@ pub enum SinkCommand {
 }
 
 #[derive(Debug, Args)]
-pub struct Named {
+pub(crate) struct Named {
     #[command(flatten)]
     node: NodeArgs,
     /// Name of the sink
@@ -90,7 +90,7 @@ pub struct Named {
 }
 
 #[derive(Debug, Args)]
-pub struct StartArgs {
+pub(crate) struct StartArgs {
     /// Deliver the changes after this position [default: latest for a new sink]
     #[arg(long, value_name = "POSITION")]
     after: Option<String>,
@@ -100,7 +100,7 @@ pub struct StartArgs {
 }
 
 #[derive(Args, Debug)]
-pub struct StaleArgs {
+pub(crate) struct StaleArgs {
     #[command(flatten)]
     sink: Named,
     /// Tables, such as 'shop.orders' [default: all stale ones]
@@ -109,7 +109,7 @@ pub struct StaleArgs {
 }
 
 impl SinkCommand {
-    pub fn run(self) -> Result<()> {
+    pub(crate) fn run(self) -> Result<()> {
         match self {
             SinkCommand::List(node) => response(node.client()?.call(&endpoints::SINKS)?, list),
             SinkCommand::Show(sink) => response(sink.details()?, details),

@@ -11,7 +11,7 @@ use kingbus_api::sink_settings::SinkSettings;
 use crate::option_files::{optional_text, secret};
 
 #[derive(Debug, Args)]
-pub struct SettingsArgs {
+pub(crate) struct SettingsArgs {
     /// Kafka brokers
     #[arg(long, value_name = "HOST:PORT,...")]
     kafka: Option<String>,

@@ -28,7 +28,7 @@ use crate::terminal::output::done;
 use crate::terminal::progress::Progress;
 
 #[derive(Debug, Args)]
-pub struct ImportArgs {
+pub(crate) struct ImportArgs {
     /// Configuration file of a node that has never had a source
     #[arg(long, value_name = "FILE", env = "KINGBUS_CONFIG")]
     config: PathBuf,
@@ -57,7 +57,7 @@ pub struct ImportArgs {
 
 impl ImportArgs {
     /// Runs the command. The error is a message for the user.
-    pub fn run(&self) -> Result<()> {
+    pub(crate) fn run(&self) -> Result<()> {
         os::set_private_umask();
         let of_node = Config::load(&self.config)?;
         block_on(async {

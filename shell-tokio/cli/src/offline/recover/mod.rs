@@ -45,7 +45,7 @@ const DEFAULT_DIVERGED: &str = "The Raft logs of the stream 'default' have diffe
     different histories\" in the disaster recovery guide";
 
 #[derive(Debug, Args)]
-pub struct RecoverArgs {
+pub(crate) struct RecoverArgs {
     /// Configuration file of the surviving node
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
@@ -72,7 +72,7 @@ pub struct RecoverArgs {
 
 impl RecoverArgs {
     /// Runs the command. The error is a message for the user.
-    pub fn run(&self) -> Result<()> {
+    pub(crate) fn run(&self) -> Result<()> {
         os::set_private_umask();
         let config = Config::load(&self.config)?;
         logging::start(&config.log);

@@ -10,7 +10,7 @@ const CASES_PER_ROUND: usize = 5;
 
 /// A case takes three rounds: its databases are created, then changed, and then dropped.
 #[derive(Default)]
-pub struct Cases {
+pub(crate) struct Cases {
     /// Setups and their actions. None is repeated before all have been played.
     remaining: Vec<(String, &'static str)>,
     prepared: Vec<Prepared>,
@@ -28,7 +28,7 @@ struct Prepared {
 impl Cases {
     /// Returns whether the round may rightly make all tables stale. MySQL does not list the databases of a
     /// statement that writes to the parent of a foreign key, and MariaDB never does.
-    pub fn play_round(&mut self, source: &Server, generator: &mut Generator) -> bool {
+    pub(crate) fn play_round(&mut self, source: &Server, generator: &mut Generator) -> bool {
         for number in self.played.drain(..) {
             run(
                 source,

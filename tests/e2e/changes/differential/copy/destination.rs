@@ -12,14 +12,14 @@ use super::super::consumer::{fields, name_of, take, text};
 use super::super::source::{Cell, Name, Row, Table};
 
 #[derive(Default)]
-pub struct Destination {
+pub(crate) struct Destination {
     pub tables: BTreeMap<Name, TableCopy>,
     generation: u64,
     sequence: String,
 }
 
 #[derive(Clone, Default)]
-pub struct TableCopy {
+pub(crate) struct TableCopy {
     rows: Vec<StoredRow>,
     /// The IDs of the records without a key since the last start marker.
     seen: BTreeSet<String>,
@@ -34,7 +34,7 @@ struct StoredRow {
 }
 
 impl Destination {
-    pub fn listen() -> (SocketAddr, Arc<Mutex<Destination>>) {
+    pub(crate) fn listen() -> (SocketAddr, Arc<Mutex<Destination>>) {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let address = listener.local_addr().expect("an address");
         let destination = Arc::new(Mutex::new(Destination::default()));
@@ -75,7 +75,7 @@ impl Destination {
 
 impl TableCopy {
     /// Describes the first difference from the source's table.
-    pub fn difference(&self, table: &Table) -> Option<String> {
+    pub(crate) fn difference(&self, table: &Table) -> Option<String> {
         let mut expected = table.rows.clone();
         for StoredRow { record, .. } in &self.rows {
             for (name, value) in fields(&record["after"]) {
@@ -93,7 +93,7 @@ impl TableCopy {
     }
 
     /// Whether a snapshot has met an `ENUM` or `SET` member that is not valid text.
-    pub fn has_invalid_member(&self) -> bool {
+    pub(crate) fn has_invalid_member(&self) -> bool {
         self.rows
             .iter()
             .any(|row| row.record["op"] == "read" && row.record["unknown"] == "members")

@@ -30,7 +30,7 @@ const CONTROL: &str = "control.t";
 const REPAIR_WRITES: usize = 3;
 const REPAIR_WRITES_PAUSE: Duration = Duration::from_millis(100);
 
-pub struct Trial {
+pub(crate) struct Trial {
     set: ReplicaSet,
     destination: Arc<Mutex<Destination>>,
     cases: Cases,
@@ -51,7 +51,7 @@ pub struct Trial {
 type Excused = BTreeMap<String, String>;
 
 impl Trial {
-    pub fn start(version: Version) -> Trial {
+    pub(crate) fn start(version: Version) -> Trial {
         let layout = Layout {
             versions: Versions::all(version),
             semi_sync: false,
@@ -111,7 +111,7 @@ impl Trial {
     }
 
     /// Continues on new servers, with the results so far.
-    pub fn restart(self, version: Version) -> Trial {
+    pub(crate) fn restart(self, version: Version) -> Trial {
         drop(self.set);
         Trial {
             live_altered: self.live_altered,
@@ -121,7 +121,7 @@ impl Trial {
         }
     }
 
-    pub fn source(&self) -> &Server {
+    pub(crate) fn source(&self) -> &Server {
         self.set
             .servers
             .iter()
@@ -129,14 +129,14 @@ impl Trial {
             .expect("a source")
     }
 
-    pub fn set_automatic_repair(&mut self, is_on: bool) {
+    pub(crate) fn set_automatic_repair(&mut self, is_on: bool) {
         self.repairs_automatically = is_on;
         let policy = if is_on { "resnapshot" } else { "alert" };
         self.command(&format!("sink set s --on-stale {policy}"));
     }
 
     /// Promotes the query server. The snapshot lasts into the next round.
-    pub fn fail_over_during_snapshot(&mut self) {
+    pub(crate) fn fail_over_during_snapshot(&mut self) {
         self.command("sink set s --snapshot-rate 5");
         self.command("sink reset s --snapshot");
         fail_over(&mut self.set);
@@ -144,7 +144,7 @@ impl Trial {
     }
 
     /// Returns false if DDL has left a table that the source cannot open.
-    pub fn play_round(&mut self, workload: &mut Workload) -> bool {
+    pub(crate) fn play_round(&mut self, workload: &mut Workload) -> bool {
         if !self.change_random_tables(workload) {
             return false;
         }
@@ -182,7 +182,7 @@ impl Trial {
     }
 
     /// Returns false if DDL has left a table that the source cannot open.
-    pub fn change_random_tables(&mut self, workload: &mut Workload) -> bool {
+    pub(crate) fn change_random_tables(&mut self, workload: &mut Workload) -> bool {
         self.altered = workload.alter_each(&self.tables);
         if !self.read_tables(workload) {
             return false;
@@ -205,7 +205,7 @@ impl Trial {
         true
     }
 
-    pub fn finish(self, live_altered_min: usize) {
+    pub(crate) fn finish(self, live_altered_min: usize) {
         eprintln!("{} tables were live after random DDL", self.live_altered);
         assert!(self.wrong.is_empty(), "wrong copies: {:?}", self.wrong);
         assert!(

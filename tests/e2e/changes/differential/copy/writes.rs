@@ -9,7 +9,7 @@ use super::super::workload::{ATTEMPTS_MAX, RULES, Workload};
 
 const TABLES_MIN: usize = 8;
 
-pub const FULL_IMAGES: &str =
+pub(crate) const FULL_IMAGES: &str =
     "SET binlog_row_image = 'FULL' /*!80020 , binlog_row_value_options = '' */";
 
 impl Workload {
@@ -101,7 +101,7 @@ impl Workload {
 }
 
 /// Returns a script that commits one of its `?`.
-pub fn transaction(generator: &mut Generator) -> &'static str {
+pub(crate) fn transaction(generator: &mut Generator) -> &'static str {
     generator.pick(&[
         "?",
         "BEGIN; ?; COMMIT",
@@ -113,7 +113,7 @@ pub fn transaction(generator: &mut Generator) -> &'static str {
 }
 
 /// Returns a statement that sets how rows are logged.
-pub fn log_settings(generator: &mut Generator, version: Version) -> String {
+pub(crate) fn log_settings(generator: &mut Generator, version: Version) -> String {
     let image = if generator.one_in(5) {
         generator.pick(&["MINIMAL", "NOBLOB"])
     } else {

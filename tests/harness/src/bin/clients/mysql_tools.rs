@@ -9,7 +9,7 @@ use crate::{Check, Client};
 
 const BY_GTID: &str = "--read-from-remote-source=BINLOG-DUMP-GTIDS";
 
-pub fn clients(version: Version) -> Vec<Client> {
+pub(crate) fn clients(version: Version) -> Vec<Client> {
     let client = |name, settings, checks| Client {
         name,
         version: version.to_string(),

@@ -6,9 +6,9 @@ use kingbus_harness::mysqld::Version;
 use crate::{Client, mysql_tools, replicas};
 
 /// Newest first, as in the table.
-pub const VERSIONS: [Version; 3] = [Version::V8_4, Version::V8_0, Version::V5_7];
+pub(crate) const VERSIONS: [Version; 3] = [Version::V8_4, Version::V8_0, Version::V5_7];
 
-pub fn clients(version: Version) -> Vec<Client> {
+pub(crate) fn clients(version: Version) -> Vec<Client> {
     let mut clients = vec![replicas::mysql(version)];
     clients.extend(mysql_tools::clients(version));
     clients

@@ -41,7 +41,7 @@ history, and can move to another node or back to the source in the same way.
 ";
 
 /// The results of one client.
-pub struct Row {
+pub(crate) struct Row {
     name: &'static str,
     versions: String,
     settings: &'static str,
@@ -50,12 +50,12 @@ pub struct Row {
 }
 
 /// Returns the whole page.
-pub fn write(rows: Vec<Row>, cdc_tables: &str) -> String {
+pub(crate) fn write(rows: Vec<Row>, cdc_tables: &str) -> String {
     HEAD.to_owned() + &table(rows) + CDC_TOOLS + cdc_tables + TAIL
 }
 
 /// Formats the rows. Versions of a client that have the same settings and results share a row.
-pub fn table(rows: Vec<Row>) -> String {
+pub(crate) fn table(rows: Vec<Row>) -> String {
     let mut merged: Vec<Row> = Vec::new();
     for row in rows {
         let same = merged.iter_mut().find(|other| {
@@ -81,7 +81,7 @@ pub fn table(rows: Vec<Row>) -> String {
 }
 
 /// Sorts a client's checks by their results.
-pub fn row(client: &Client, works: &[bool]) -> Row {
+pub(crate) fn row(client: &Client, works: &[bool]) -> Row {
     let with = |wanted: bool| {
         let checks = client.checks.iter().zip(works);
         checks

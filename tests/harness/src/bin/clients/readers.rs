@@ -11,7 +11,7 @@ use kingbus_harness::wait;
 
 use crate::{Arguments, Check, Client};
 
-pub fn clients(arguments: &Arguments) -> Vec<Client> {
+pub(crate) fn clients(arguments: &Arguments) -> Vec<Client> {
     let python = |file: &str| Reader::new("python3", &[&arguments.sources.join(file)], arguments);
     let jars = cache().join("debezium/libs");
     let java = |file: &str| {

@@ -18,7 +18,7 @@ use crate::{Arguments, Check, Client};
 const LATER: &str =
     "INSERT INTO shop.orders (id, name) SELECT MAX(id) + 1, 'later' FROM shop.orders";
 
-pub fn clients(arguments: &Arguments) -> Vec<Client> {
+pub(crate) fn clients(arguments: &Arguments) -> Vec<Client> {
     let (old, maria) = (arguments.servers.clone(), arguments.servers.clone());
     vec![
         mysql(Version::V9_7),
@@ -50,7 +50,7 @@ pub fn clients(arguments: &Arguments) -> Vec<Client> {
 }
 
 /// Returns the row of a MySQL replica.
-pub fn mysql(version: Version) -> Client {
+pub(crate) fn mysql(version: Version) -> Client {
     let mut checks = vec![
         follows("by GTID", "SOURCE_AUTO_POSITION=1"),
         follows(

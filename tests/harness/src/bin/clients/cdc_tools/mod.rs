@@ -27,7 +27,7 @@ const ALL: &[Tool] = &Tool::ALL;
 const CANAL_FALLBACK_S: u64 = 60;
 
 /// Returns a table for each source. `only` is a part of a tool's name, or a package of `ci/servers`.
-pub fn tables(only: &str) -> String {
+pub(crate) fn tables(only: &str) -> String {
     let mut tables = String::new();
     for version in SOURCES {
         let mut tools = ALL.to_vec();

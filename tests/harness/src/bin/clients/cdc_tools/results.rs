@@ -6,18 +6,18 @@ use kingbus_harness::cdc_tools::Tool;
 use kingbus_harness::mysqld::Version;
 
 /// An after image, with the primary key first.
-pub type Row = [String; 3];
+pub(crate) type Row = [String; 3];
 
 /// From best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Outcome {
+pub(crate) enum Outcome {
     Exact,
     Repeats,
     Fails,
 }
 
 /// What a tool must deliver.
-pub struct Expected {
+pub(crate) struct Expected {
     /// The index of the first written image that it must stream. It may start earlier, as canal does.
     pub first: usize,
     /// Whether what precedes that image must add up to the table at that time.
@@ -25,7 +25,7 @@ pub struct Expected {
 }
 
 impl Expected {
-    pub fn judge(&self, written: &[Row], delivered: &[Row]) -> Outcome {
+    pub(crate) fn judge(&self, written: &[Row], delivered: &[Row]) -> Outcome {
         let (earlier, wanted) = written.split_at(self.first);
         let Some(start) = delivered.iter().position(|row| *row == wanted[0]) else {
             return Outcome::Fails;
@@ -52,14 +52,20 @@ fn by_key(rows: &[Row]) -> BTreeMap<&String, &Row> {
 }
 
 #[derive(Default)]
-pub struct Results {
+pub(crate) struct Results {
     scenarios: Vec<&'static str>,
     /// By scenario, tool, and whether it is the control.
     worst: BTreeMap<(&'static str, &'static str, bool), Outcome>,
 }
 
 impl Results {
-    pub fn add(&mut self, scenario: &'static str, tool: Tool, is_control: bool, outcome: Outcome) {
+    pub(crate) fn add(
+        &mut self,
+        scenario: &'static str,
+        tool: Tool,
+        is_control: bool,
+        outcome: Outcome,
+    ) {
         if !self.scenarios.contains(&scenario) {
             self.scenarios.push(scenario);
         }
@@ -70,7 +76,7 @@ impl Results {
         *worst = outcome.max(*worst);
     }
 
-    pub fn table(&self, source: Version, tools: &[Tool]) -> String {
+    pub(crate) fn table(&self, source: Version, tools: &[Tool]) -> String {
         let line = |first: &str, cell: &dyn Fn(Tool) -> String| {
             let cells: Vec<String> = tools.iter().copied().map(cell).collect();
             format!("| {first} | {} |\n", cells.join(" | "))

@@ -14,12 +14,12 @@ use kingbus_harness::wait::{self, seconds};
 
 use super::results::{Expected, Outcome, Results, Row};
 
-pub const CANDIDATE: usize = 1;
-pub const REPLICA: usize = 2;
+pub(crate) const CANDIDATE: usize = 1;
+pub(crate) const REPLICA: usize = 2;
 
 const COLUMNS: [&str; 3] = ["id", "name", "state"];
 
-pub struct Reader {
+pub(crate) struct Reader {
     pub job: Job,
     /// Whether it reads the source instead of the node.
     pub is_control: bool,
@@ -27,7 +27,7 @@ pub struct Reader {
     expected: Expected,
 }
 
-pub struct Stage {
+pub(crate) struct Stage {
     /// Has Maxwell's databases, which must stay writable when the source changes.
     store: Server,
     pub set: ReplicaSet,
@@ -39,7 +39,7 @@ pub struct Stage {
 
 impl Stage {
     /// Starts a source with some rows, two replicas, and a node with `--start now`.
-    pub fn start(version: Version, tools: Vec<Tool>) -> Stage {
+    pub(crate) fn start(version: Version, tools: Vec<Tool>) -> Stage {
         let scratch = Scratch::new("cdc-tools");
         let server = |name| Server::start_version(&scratch, name, version, &[]);
         let store = server("store");
@@ -80,24 +80,24 @@ impl Stage {
         }
     }
 
-    pub fn node(&self) -> &Node {
+    pub(crate) fn node(&self) -> &Node {
         &self.set.cluster.nodes[0]
     }
 
-    pub fn source(&self) -> &Server {
+    pub(crate) fn source(&self) -> &Server {
         &self.set.servers[self.set.source_index()]
     }
 
-    pub fn tool_count(&self) -> usize {
+    pub(crate) fn tool_count(&self) -> usize {
         self.tools.len()
     }
 
-    pub fn current_gtids(&self) -> Start {
+    pub(crate) fn current_gtids(&self) -> Start {
         Start::Gtid(self.source().executed())
     }
 
     /// Inserts a row and updates the first one. No image occurs twice.
-    pub fn write(&mut self) {
+    pub(crate) fn write(&mut self) {
         let id = self.written.len();
         self.source().run(&[
             &format!("INSERT INTO shop.items (id, name, state) VALUES ({id}, 'item {id}', 'new')"),
@@ -108,7 +108,7 @@ impl Stage {
     }
 
     /// Returns the controls and then the node's readers. They must deliver the rows from now on.
-    pub fn prepare(&self, tools: &[Tool], start: &Start) -> Vec<Reader> {
+    pub(crate) fn prepare(&self, tools: &[Tool], start: &Start) -> Vec<Reader> {
         let mut readers = Vec::new();
         for is_control in [true, false] {
             for &tool in tools.iter().filter(|tool| self.tools.contains(tool)) {
@@ -133,19 +133,19 @@ impl Stage {
         readers
     }
 
-    pub fn launch(&self, tools: &[Tool], start: &Start) -> Vec<Reader> {
+    pub(crate) fn launch(&self, tools: &[Tool], start: &Start) -> Vec<Reader> {
         let mut readers = self.prepare(tools, start);
         self.spawn(&mut readers);
         readers
     }
 
     /// Starts the tools, and waits until they read the binlog.
-    pub fn spawn(&self, readers: &mut [Reader]) {
+    pub(crate) fn spawn(&self, readers: &mut [Reader]) {
         healthy(readers).for_each(|reader| reader.job.spawn());
         wait_each(readers, Job::is_streaming);
     }
 
-    pub fn spawn_under_writes(&mut self, readers: &mut [Reader]) {
+    pub(crate) fn spawn_under_writes(&mut self, readers: &mut [Reader]) {
         healthy(readers).for_each(|reader| reader.job.spawn());
         let mut next_write = Instant::now();
         wait_each(readers, |job| {
@@ -159,7 +159,7 @@ impl Stage {
     }
 
     /// Has each Maxwell read the table just after a write.
-    pub fn bootstrap(&mut self, readers: &mut [Reader]) {
+    pub(crate) fn bootstrap(&mut self, readers: &mut [Reader]) {
         self.write();
         for reader in healthy(readers).filter(|reader| reader.job.tool == Tool::Maxwell) {
             reader.job.bootstrap(&self.store);
@@ -174,7 +174,7 @@ impl Stage {
     }
 
     /// Kills the tools once they have a checkpoint after some new rows.
-    pub fn stop(&mut self, readers: &mut [Reader]) {
+    pub(crate) fn stop(&mut self, readers: &mut [Reader]) {
         self.deliver(readers);
         // Each tool saves its position once a second.
         sleep(seconds(4));
@@ -182,7 +182,7 @@ impl Stage {
     }
 
     /// Writes rows, and records whether each tool has delivered everything since its start.
-    pub fn check(&mut self, scenario: &'static str, readers: &mut [Reader]) {
+    pub(crate) fn check(&mut self, scenario: &'static str, readers: &mut [Reader]) {
         self.deliver(readers);
         for reader in readers {
             let rows = reader.job.rows(COLUMNS);
@@ -208,7 +208,7 @@ impl Stage {
         wait_each(readers, |job| job.rows(COLUMNS).contains(last));
     }
 
-    pub fn table(&self) -> String {
+    pub(crate) fn table(&self) -> String {
         self.results.table(self.store.version(), &self.tools)
     }
 }
