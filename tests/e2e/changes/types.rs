@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use kingbus_harness::matrix::Versions;
 use kingbus_harness::mysqld::{REPL, Server, Version};
 use kingbus_harness::topology::Topology;
 use mysql::prelude::Queryable;
@@ -285,7 +286,8 @@ pub(crate) fn fill(source: &Server) {
 
 #[test]
 fn every_type_matches_the_server_and_any_node_can_resume() {
-    let stage = Topology::new("changes", 3, FLAGS);
+    let with_vectors = Versions::all(Version::V9_6).source_min(Version::V9_6);
+    let stage = Topology::start("changes", 3, with_vectors, FLAGS);
     fill(&stage.source);
     stage.source.run(&[
         "CREATE TABLE types_.other (a INT, b VARCHAR(9), PRIMARY KEY (b, a))",

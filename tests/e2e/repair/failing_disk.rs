@@ -127,7 +127,11 @@ fn lead_on(
     let file = File::options().read(true).write(true).open(segment);
     let (file, bad) = (file.expect("a segment"), Arc::clone(bad));
     let mounted = fuser::spawn_mount2(Failing { file, bad }, segment, &[])
-        .inspect_err(|error| report::skipped(&format!("cannot mount FUSE: {error}")))
+        .inspect_err(|error| {
+            report::skipped(&format!(
+                "cannot mount FUSE, which needs root or the package fuse3: {error}"
+            ))
+        })
         .ok()?;
     cluster.start_all();
     cluster.wait_serving();

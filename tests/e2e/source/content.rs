@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use kingbus_harness::check::{assert_same_data, assert_same_events, wait_same_executed};
 use kingbus_harness::kingbus::Cluster;
 use kingbus_harness::matrix::Versions;
-use kingbus_harness::mysqld::Version::{V5_7, V8_0};
+use kingbus_harness::mysqld::Version::{V5_7, V8_0, V9_6};
 use kingbus_harness::mysqld::{SEMI_SYNC, Server};
 use kingbus_harness::process::Process;
 use kingbus_harness::proxy::Proxy;
@@ -36,7 +36,8 @@ fn assert_arrived(stage: &Topology) -> u64 {
 
 #[test]
 fn every_kind_of_statement_arrives() {
-    let stage = Topology::new("content", 3, &[SEMI_SYNC]);
+    let with_vectors = Versions::all(V9_6).source_min(V9_6);
+    let stage = Topology::start("content", 3, with_vectors, &[SEMI_SYNC]);
     stage.source.semi_sync_on();
     for name in [
         "row-types",

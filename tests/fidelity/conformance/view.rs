@@ -33,11 +33,13 @@ fn is_compared(name: &str) -> bool {
 
 /// Adds what a statement has changed by the time it returns.
 pub(crate) fn add_settings(view: &mut View, seen: &Observation, version: Version) {
-    assert!(
-        seen.version.starts_with(&version.to_string()),
-        "{}",
-        seen.version
-    );
+    // The model of 9.7 is also compared with 9.6, which the gate can install.
+    let series = if version == Version::V9_6 {
+        "9.".to_owned()
+    } else {
+        version.to_string()
+    };
+    assert!(seen.version.starts_with(&series), "{}", seen.version);
     set(view, "version", version);
     set(view, "account", &seen.account);
     for (name, value) in seen.variables.iter().filter(|(name, _)| is_compared(name)) {

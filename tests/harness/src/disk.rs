@@ -109,7 +109,7 @@ pub fn private_mounts() -> Option<[&'static str; 3]> {
         .args(["mount", "-t", "tmpfs", "tmpfs", "/mnt"])
         .status();
     if !possible.is_ok_and(|status| status.success()) {
-        crate::report::skipped("cannot mount a tmpfs with `unshare --mount`");
+        crate::report::skipped("cannot mount a tmpfs, which needs root or user namespaces");
         return None;
     }
     Some(unshare)

@@ -14,7 +14,7 @@ pub(crate) const ATTEMPTS_MAX: usize = 30;
 const TABLES_MAX: usize = 3;
 
 pub(crate) const RULES: &str = "create create copy alter alter alter alter_many alter_many alter_many \
-    alter_keys                  alter_keys alter_keys partition rename remove other";
+    alter_keys alter_keys alter_keys partition rename remove other";
 const SQL_MODES: [&str; 6] = [
     "ANSI_QUOTES",
     "ANSI",
