@@ -25,7 +25,7 @@ struct Prometheus {
 impl Prometheus {
     /// Starts it with the configuration in the manual. Only paths, addresses and intervals differ.
     fn start(scratch: &Scratch, cluster: &Cluster) -> Prometheus {
-        let binary = require("prometheus").join("prometheus/bin/prometheus");
+        let binary = require("prometheus").join("prometheus/usr/bin/prometheus");
         let directory = scratch.directory("prometheus");
         let manual =
             fs::read_to_string(root().join("docs/operations/monitoring.md")).expect("the manual");
