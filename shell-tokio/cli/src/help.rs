@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use clap::{Command, CommandFactory as _};
+use clap::{ArgGroup, Command, CommandFactory as _, Id};
 use clap_complete::Shell;
 
 use super::Cli;
@@ -182,9 +182,19 @@ pub fn completions(shell: Shell) -> String {
 
 /// Copies the visible arguments and subcommands of `from`. clap would also complete the hidden ones.
 fn without_hidden(from: &Command, to: Command) -> Command {
-    let arguments = from
+    let (hidden, arguments): (Vec<_>, Vec<_>) = from
         .get_arguments()
-        .filter(|argument| !argument.is_hide_set());
+        .partition(|argument| argument.is_hide_set());
+    let groups = from.get_groups().map(|group| {
+        let is_visible = |id: &&Id| arguments.iter().any(|argument| argument.get_id() == *id);
+        ArgGroup::new(group.get_id().clone())
+            .multiple(group.clone().is_multiple())
+            .args(group.get_args().filter(is_visible).cloned())
+    });
+    // A visible argument may refer to a hidden one, whose name must therefore still exist.
+    let placeholders = hidden
+        .iter()
+        .map(|argument| ArgGroup::new(argument.get_id().clone()));
     let inner = from
         .get_subcommands()
         .filter(|inner| !inner.is_hide_set() && inner.get_name() != "help");
@@ -198,8 +208,8 @@ fn without_hidden(from: &Command, to: Command) -> Command {
     to.disable_help_flag(true)
         .disable_version_flag(true)
         .disable_help_subcommand(true)
-        .args(arguments.cloned())
-        .groups(from.get_groups().cloned())
+        .args(arguments.iter().copied().cloned())
+        .groups(groups.chain(placeholders))
         .subcommands(inner)
 }
 

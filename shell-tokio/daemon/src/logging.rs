@@ -346,7 +346,8 @@ mod tests {
         let message = line["message"].as_str().expect("a message");
         assert_eq!(line["level"], "ERROR");
         assert!(message.contains("panicked at") && message.contains("under test"));
-        assert!(message.contains("logging::log_panics"), "no backtrace");
+        let (_, frames) = message.split_once(" 0: ").expect("a backtrace");
+        assert!(frames.contains("panic_is_one_line"), "{frames}");
         assert!(output.status.success());
     }
 
