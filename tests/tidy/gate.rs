@@ -1,6 +1,5 @@
 //! Tests how the gate treats failures: `ci/lib/sections`, `ci/lib/nextest` and the harness's reports.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::Ordering;
@@ -93,35 +92,6 @@ fn test_is_traced_to_its_package() {
     }; section a"#;
     let (log, _) = run(&Scratch::new("gate-packages"), script, &[]);
     assert!(log.contains("=== a\nkingbus-tidy\n\n"), "{log}");
-}
-
-/// A feature that `tests/features` lacks makes a single test compile its dependencies again.
-#[test]
-fn one_package_has_the_features_of_the_workspace() {
-    let crates = |selection: &str| -> BTreeSet<String> {
-        let output = Command::new(env!("CARGO"))
-            .args([
-                "tree",
-                "--frozen",
-                "--prefix=none",
-                "--format={p} {f}",
-                selection,
-            ])
-            .current_dir(tree::root())
-            .output()
-            .expect("cargo runs");
-        assert!(output.status.success(), "{output:?}");
-        String::from_utf8_lossy(&output.stdout)
-            .lines()
-            .filter(|line| !line.is_empty() && !line.starts_with("kingbus"))
-            .map(|line| line.trim_end_matches(" (*)").to_owned())
-            .collect()
-    };
-    let missing = &crates("--workspace") - &crates("--package=kingbus-features");
-    tree::none(
-        "missing from tests/features/Cargo.toml",
-        missing.into_iter().collect(),
-    );
 }
 
 #[test]

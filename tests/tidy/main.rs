@@ -5,3 +5,4 @@ mod conventions;
 mod doc_examples;
 mod gate;
 mod links;
+mod workspace;
