@@ -1,4 +1,4 @@
-# Sets every optional value of the chart but `recover`, for ci/deploy and ci/chart-test.
+# Sets every optional value of the chart but `recover`, for ci/lint and ci/chart-test.
 image:
   repository: registry.example.com/kingbus
   tag: custom

@@ -1,4 +1,4 @@
-// Lints the web UI and its tests. The packages are found through NODE_PATH, which ci/web sets.
+// Lints the web UI and its tests. The packages are found through NODE_PATH, which ci/lint sets.
 
 const js = require('@eslint/js');
 const globals = require('globals');

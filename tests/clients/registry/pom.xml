@@ -1,4 +1,4 @@
-<!-- Apicurio Registry with in-memory storage. ci/lib/prepare builds it from its published jars. -->
+<!-- Apicurio Registry with in-memory storage. ci/lib/tools builds it from its published jars. -->
 <project>
   <modelVersion>4.0.0</modelVersion>
   <groupId>local</groupId>

@@ -1,4 +1,4 @@
-//! Runs canal, Maxwell, Flink CDC and go-mysql on the database `shop`. `ci/lib/prepare` installs them.
+//! Runs canal, Maxwell, Flink CDC and go-mysql on the database `shop`.
 
 use std::fs;
 use std::path::PathBuf;

@@ -1,5 +1,4 @@
-//! Runs Debezium's engine against a source, for comparison. The `debezium` step of `ci/lib/prepare`
-//! installs it.
+//! Runs Debezium's engine against a source, for comparison.
 
 use std::fs;
 use std::path::{Path, PathBuf};

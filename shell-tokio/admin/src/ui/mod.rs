@@ -1,5 +1,5 @@
 //! Serves the web UI: static files embedded in the binary, as they are written. They contain nothing
-//! secret and need no token, but the UI's API requests do. `ci/web` checks their types and lints them.
+//! secret and need no token, but the UI's API requests do. `ci/lint` checks their types and lints them.
 
 use axum::Router;
 use axum::http::header;

@@ -1,4 +1,4 @@
-//! Runs Apache Kafka in KRaft mode. The `kafka` step of `ci/lib/prepare` installs it.
+//! Runs Apache Kafka in KRaft mode.
 //!
 //! | listener | protocol | authorization |
 //! |---|---|---|

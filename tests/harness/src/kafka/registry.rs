@@ -71,7 +71,7 @@ impl FakeRegistry {
     }
 }
 
-/// The `schema_registry` step of `ci/lib/prepare` installs it.
+/// Apicurio Registry, with in-memory storage.
 #[derive(Debug)]
 pub struct Apicurio {
     _process: Process,
