@@ -173,7 +173,7 @@ impl Topology<'_> {
         let was_reset = match recorded {
             Some(Quarantine::Reset) => true,
             Some(Quarantine::Diverged(gtid)) => !seen.has_gtid(gtid) && !may_have_truncated(seen),
-            Some(Quarantine::AccountLost | Quarantine::New | Quarantine::Unchecked) | None => false,
+            Some(Quarantine::AccountLost | Quarantine::New) | None => false,
         };
         if (was_reset || watch.was_reset) && !self.is_replicating(server, seen) {
             return Some(Quarantine::Reset);

@@ -14,7 +14,6 @@ use serde::Serialize;
 
 use crate::integrity::Mismatch;
 use crate::reconciler::Reconciler;
-use crate::recovery::MAY_HAVE_REPLACED;
 use crate::servers::Watch;
 use crate::topology::Topology;
 use crate::view::View;
@@ -119,6 +118,11 @@ impl LagMonitor {
         server: &Server,
         watch: &Watch,
     ) -> Option<(Kind, String)> {
+        if topology.view.safeguards().unchecked.contains(server)
+            && let Some(doubt) = topology.recovery_doubt(server, watch)
+        {
+            return Some((Kind::CandidateNotReplicating, doubt));
+        }
         if topology.view.is_in_maintenance(server) {
             return None;
         }
@@ -129,10 +133,6 @@ impl LagMonitor {
         }
         if let Some(reason) = stop_reason(topology, server, watch) {
             let text = format!("Candidate {server} {reason}.");
-            if topology.view.safeguards().is_unchecked(server) && watch.seen.is_none() {
-                let text = format!("{text} {MAY_HAVE_REPLACED}");
-                return Some((Kind::CandidateNotReplicating, text));
-            }
             let stopped_ms = topology.view.ms_since(*self.stopped_since.get(server)?);
             return (stopped_ms > GRACE_MS).then_some((Kind::CandidateNotReplicating, text));
         }

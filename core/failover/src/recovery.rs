@@ -7,11 +7,8 @@ use kingbus_log::state::safeguards::Quarantine;
 
 use crate::checks::gtids;
 use crate::mysql::Observation;
+use crate::servers::Watch;
 use crate::topology::Topology;
-
-/// What an unreachable candidate may hide.
-pub(crate) const MAY_HAVE_REPLACED: &str = "It has been unreachable since the recovery. If it had replaced \
-    the source just before, its transactions are missing: stop the applications' writes until it is back.";
 
 impl Topology<'_> {
     /// Explains why the source in a recovered log cannot be confirmed, and what to do.
@@ -27,14 +24,21 @@ impl Topology<'_> {
         ))
     }
 
-    /// Returns the servers that could not be asked whether they have replaced the source. One with a record
-    /// against it would not have been promoted.
-    pub(crate) fn unchecked_servers(&self) -> Vec<Server> {
-        let quarantined = &self.view.safeguards().quarantined;
-        self.others()
-            .filter(|(server, watch)| watch.seen.is_none() && !quarantined.contains_key(server))
-            .map(|(server, _)| server.clone())
-            .collect()
+    /// Explains why a server that was unreachable during a recovery may still have replaced the source. The
+    /// log's records about it prove nothing, because the lost entries may have cleared them.
+    pub(crate) fn recovery_doubt(&self, server: &Server, watch: &Watch) -> Option<String> {
+        let sign = match &watch.seen {
+            None => format!("{server} has been unreachable since the recovery"),
+            // Outside maintenance, these signs have their own alerts.
+            Some(seen) if self.view.is_in_maintenance(server) => {
+                self.sign_of_promotion(server, seen)?
+            }
+            Some(_) => return None,
+        };
+        Some(format!(
+            "Candidate {sign}. If it had replaced the source before the recovery, its transactions are \
+             missing: stop the applications' writes until you have checked it."
+        ))
     }
 
     fn sign_of_failover(&self, source: &Server) -> Option<String> {

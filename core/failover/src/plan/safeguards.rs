@@ -11,21 +11,23 @@ use super::redate::ROLE;
 use crate::integrity::Account;
 use crate::mysql::{Action, Observation, Privilege};
 use crate::reconciler::Proposal;
-use crate::recovery::MAY_HAVE_REPLACED;
 
 impl Planner<'_> {
     /// Resumes ingest and failover after a recovery, unless the servers contradict the log.
     pub(super) fn confirm_source(&mut self) {
-        if self.topology().recovery_conflict().is_some() {
+        let topology = self.topology();
+        if topology.recovery_conflict().is_some() {
             return;
         }
-        for server in self.topology().unchecked_servers() {
-            let text = format!("Resuming although {server} cannot be checked. {MAY_HAVE_REPLACED}");
-            self.log(true, text);
-            self.propose_safeguard(SafeguardChange::Quarantine(
-                server,
-                Some(Quarantine::Unchecked),
-            ));
+        let doubts: Vec<_> = topology
+            .others()
+            .filter_map(|(server, watch)| {
+                Some((server.clone(), topology.recovery_doubt(server, watch)?))
+            })
+            .collect();
+        for (server, doubt) in doubts {
+            self.log(true, format!("Resuming ingest. {doubt}"));
+            self.propose_safeguard(SafeguardChange::Unchecked(server, true));
         }
         self.propose_safeguard(SafeguardChange::ConfirmSource);
     }
@@ -41,6 +43,11 @@ impl Planner<'_> {
                     server.clone(),
                     missing.to_vec(),
                 ));
+            }
+            if safeguards.unchecked.contains(server)
+                && topology.recovery_doubt(server, watch).is_none()
+            {
+                changes.push(SafeguardChange::Unchecked(server.clone(), false));
             }
             let wanted = match watch.current() {
                 Some(seen) => topology.quarantine(server, seen),

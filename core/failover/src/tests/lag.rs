@@ -1,7 +1,6 @@
 //! Tests what is reported of a candidate that does not replicate.
 
 use kingbus_api::alert::Kind;
-use kingbus_log::state::safeguards::Quarantine;
 
 use super::*;
 use crate::lag::LagMonitor;
@@ -48,24 +47,4 @@ fn unrelated_candidate_keeps_its_metrics() {
     let all = LagMonitor::default().status(&set.reconciler, &set.node.view());
     let lag = all.iter().find(|lag| lag.server == "db2:3306");
     assert!(lag.is_some_and(|lag| !lag.replicating), "{all:?}");
-}
-
-#[test]
-fn candidate_that_a_recovery_could_not_check_is_reported_until_it_is_seen() {
-    let mut set = Fixture::new();
-    set.forget(2);
-    set.visit(2, VisitResult::interrupted(false, ""));
-    assert_eq!(set.ask(|topology| topology.unchecked_servers()), [db(2)]);
-
-    let safeguards = &mut set.node.applied.catalog.safeguards;
-    safeguards.quarantined.insert(db(2), Quarantine::Unchecked);
-    let alerts = LagMonitor::default().alerts(&set.reconciler, &set.node.view());
-    assert!(
-        matches!(&alerts[..], [(.., text)] if text.contains("since the recovery")),
-        "{alerts:?}"
-    );
-
-    set.see(2, |_| {});
-    let record = set.ask(|topology| topology.quarantine(&db(2), topology.current(&db(2))?));
-    assert_eq!(record, None);
 }

@@ -4,6 +4,7 @@ mod conditions;
 mod dry_run;
 mod integrity;
 mod lag;
+mod recovery;
 mod reports;
 
 use kingbus_api::failover::Fence;

@@ -22,6 +22,8 @@ pub struct Safeguards {
     /// Whether the log was recovered, and may predate a failover. Until the servers or an operator confirm
     /// its source, nothing is ingested and no server is changed.
     pub is_source_unconfirmed: bool,
+    /// The servers that were unreachable when the source was confirmed, and may have replaced it before that.
+    pub unchecked: BTreeSet<Server>,
     /// Whether kingbus may have removed `read_only = OFF` from the persisted variables of the server in
     /// [`Catalog::identity`], which can be configured again under any address.
     pub is_role_unpersisted: bool,
@@ -38,8 +40,6 @@ pub enum Quarantine {
     AccountLost,
     /// It has been added as a candidate, and has not yet been seen to belong to this stream.
     New,
-    /// It has been unreachable since the log was recovered, and may have been the source before that.
-    Unchecked,
 }
 
 /// It is stored as it is, so new variants go at the end.
@@ -51,6 +51,7 @@ pub enum SafeguardChange {
     ConfirmSource,
     RoleUnpersisted(bool),
     MissingTables(Server, Vec<String>),
+    Unchecked(Server, bool),
 }
 
 impl Safeguards {
@@ -66,10 +67,6 @@ impl Safeguards {
         self.quarantined.get(server) == Some(&Quarantine::New)
     }
 
-    pub fn is_unchecked(&self, server: &Server) -> bool {
-        self.quarantined.get(server) == Some(&Quarantine::Unchecked)
-    }
-
     pub fn missing_tables(&self, server: &Server) -> &[String] {
         self.missing_tables.get(server).map_or(&[], Vec::as_slice)
     }
@@ -78,6 +75,7 @@ impl Safeguards {
         self.maintenance.remove(server);
         self.quarantined.remove(server);
         self.missing_tables.remove(server);
+        self.unchecked.remove(server);
     }
 
     /// A configured source has passed the checks, or an operator has overridden them. Only a login ends
@@ -145,6 +143,13 @@ impl Catalog {
                 safeguards
                     .missing_tables
                     .retain(|server, names| known.contains(server) && !names.is_empty());
+            }
+            SafeguardChange::Unchecked(server, true) => {
+                safeguards.unchecked.insert(server.clone());
+                safeguards.unchecked.retain(|server| known.contains(server));
+            }
+            SafeguardChange::Unchecked(server, false) => {
+                safeguards.unchecked.remove(server);
             }
             SafeguardChange::ConfirmSource => safeguards.is_source_unconfirmed = false,
             SafeguardChange::RoleUnpersisted(is_unpersisted) => {

@@ -69,6 +69,7 @@ impl Command {
                 | SafeguardChange::Maintenance(..)
                 | SafeguardChange::Quarantine(..)
                 | SafeguardChange::MissingTables(..)
+                | SafeguardChange::Unchecked(..)
                 | SafeguardChange::ConfirmSource
                 | SafeguardChange::RoleUnpersisted(_) => tagged(
                     Version::SIXTH,

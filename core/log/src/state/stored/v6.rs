@@ -27,6 +27,7 @@ enum Field {
     SourceUnconfirmed,
     RoleUnpersisted,
     MissingTables(BTreeMap<Server, Vec<String>>),
+    Unchecked(BTreeSet<Server>),
 }
 
 /// What a state and its base have in addition to version 2.
@@ -68,7 +69,8 @@ impl Field {
             | Field::Quarantined(_)
             | Field::SourceUnconfirmed
             | Field::RoleUnpersisted
-            | Field::MissingTables(_) => Version::SIXTH,
+            | Field::MissingTables(_)
+            | Field::Unchecked(_) => Version::SIXTH,
         }
     }
 
@@ -79,6 +81,7 @@ impl Field {
             quarantined,
             missing_tables,
             is_source_unconfirmed,
+            unchecked,
             is_role_unpersisted,
         } = applied.catalog.safeguards.clone();
         let fields = [
@@ -88,6 +91,7 @@ impl Field {
             is_source_unconfirmed.then_some(Field::SourceUnconfirmed),
             is_role_unpersisted.then_some(Field::RoleUnpersisted),
             (!missing_tables.is_empty()).then_some(Field::MissingTables(missing_tables)),
+            (!unchecked.is_empty()).then_some(Field::Unchecked(unchecked)),
         ];
         let fields: Vec<Field> = fields.into_iter().flatten().collect();
         assert!(
@@ -108,6 +112,7 @@ impl Field {
             Field::SourceUnconfirmed => safeguards.is_source_unconfirmed = true,
             Field::RoleUnpersisted => safeguards.is_role_unpersisted = true,
             Field::MissingTables(servers) => safeguards.missing_tables = servers,
+            Field::Unchecked(servers) => safeguards.unchecked = servers,
         }
     }
 }
