@@ -160,9 +160,7 @@ impl Topology<'_> {
                 let is_writable = watch.seen.as_ref().map(|seen| seen.is_writable());
                 !watch.is_silent() && is_writable.unwrap_or(view.intents.source.writable)
             }
-            None => {
-                (view.applied.catalog.paused || view.is_locked_out) && !view.is_source_read_only
-            }
+            None => !view.is_source_unreachable && !view.is_source_read_only,
         }
     }
 

@@ -32,8 +32,8 @@ pub struct View<'a> {
     pub is_refused: bool,
     /// Whether the source was read-only when ingest last queried it.
     pub is_source_read_only: bool,
-    /// Whether the source turned ingest's last login away, because it is full or its logins hang.
-    pub is_locked_out: bool,
+    /// Whether ingest's last login got no answer, and the source showed no sign of a lockout.
+    pub is_source_unreachable: bool,
     /// When the source last answered this node's replication connection, or another voter.
     pub answered_at: Option<Tick>,
     /// Whether the other voters were asked to reach the source, and none of them did.

@@ -152,6 +152,23 @@ fn slow_full_source_is_not_left_for_a_replica_of_kingbus() {
 }
 
 #[test]
+fn slow_source_is_not_left_for_a_replica_while_the_first_login_hangs() {
+    let mut stage = Stage::start(MYSQL, 1, &[]);
+    let replica = MYSQL.start_candidate(&stage.scratch, "replica", &[]);
+    check::follow(&replica, &stage.cluster.ports());
+    check::wait_same_executed(&stage.source, &replica);
+
+    let _waiting = stage.during_restart(|stage| vec![stage.start_waiting(GRANT)]);
+    let port = replica.port().to_string();
+    let (output, succeeded) =
+        stage.cluster.nodes[0].command(&["source", "set", "--port", &port], Some(REPL));
+    assert!(
+        !succeeded && output.contains("is a replica of kingbus"),
+        "{output}"
+    );
+}
+
+#[test]
 fn slow_advice_lets_a_restarted_node_past_a_waiting_grant() {
     let mut stage = Stage::start(MYSQL, 1, &[]);
     let mut waiting = stage.during_restart(|stage| vec![stage.start_waiting(GRANT)]);

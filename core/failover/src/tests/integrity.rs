@@ -345,6 +345,22 @@ fn working_source_is_not_left_for_a_server_that_delivers_nothing() {
             Some(Objection::OwnReplica),
         ),
         (
+            "without candidates, before the leader's first login has ended",
+            |set| {
+                set.node.stream = Stream::Down;
+                set.node.applied.catalog.failover_state.candidates.clear();
+            },
+            Some(Objection::OwnReplica),
+        ),
+        (
+            "without candidates, after the source has died",
+            |set| {
+                lose_source(set);
+                set.node.applied.catalog.failover_state.candidates.clear();
+            },
+            None,
+        ),
+        (
             "both are down",
             |set| {
                 lose_source(set);
@@ -496,6 +512,7 @@ fn pause(set: &mut Fixture) {
 
 fn lose_source(set: &mut Fixture) {
     set.node.stream = Stream::Down;
+    set.node.is_source_unreachable = true;
     set.visit(1, VisitResult::interrupted(false, ""));
 }
 

@@ -38,6 +38,7 @@ struct NodeState {
     applied: Applied,
     intents: Intents,
     stream: Stream,
+    is_source_unreachable: bool,
 }
 
 impl NodeState {
@@ -54,7 +55,7 @@ impl NodeState {
             skips_acknowledgements: false,
             is_refused: false,
             is_source_read_only: false,
-            is_locked_out: false,
+            is_source_unreachable: self.is_source_unreachable,
             answered_at: None,
             voters_cannot_reach: false,
             store_uuid: STORE,
@@ -92,6 +93,7 @@ impl Fixture {
             applied,
             intents,
             stream: Stream::CaughtUp,
+            is_source_unreachable: false,
         };
         let mut fixture = Fixture {
             node,

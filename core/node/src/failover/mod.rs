@@ -128,7 +128,7 @@ fn view<'a>(node: &'a NodeState, ingest: &Ingest, intents: &'a Intents) -> View<
         skips_acknowledgements: ingest.skips_acknowledgements(),
         is_refused: ingest.refusal(node).is_some(),
         is_source_read_only: ingest.read_only(),
-        is_locked_out: ingest.has_lockout(),
+        is_source_unreachable: ingest.is_source_unreachable(),
         answered_at: ingest
             .answered_at()
             .filter(|at| *at > Tick(0) && !injected(Bug::ErrorTakenForSilence)),

@@ -102,9 +102,9 @@ impl Ingest {
             .then(|| format!("Node {id} has no spare connection to the source {source}: {error}"))
     }
 
-    /// Whether the source has shown why it admits no login.
-    pub(crate) fn has_lockout(&self) -> bool {
-        self.attempts.lockout.is_some() && !self.is_dumping()
+    /// Whether the last login got no answer, and the source showed no sign of a lockout.
+    pub(crate) fn is_source_unreachable(&self) -> bool {
+        self.attempts.was_turned_away && self.attempts.lockout.is_none()
     }
 
     fn is_locked_out(&self, node: &NodeState) -> bool {
