@@ -201,3 +201,42 @@ fn fence_warning(client: &Client) -> Option<String> {
         sleep(Duration::from_millis(100));
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use axum::http::{Method, StatusCode};
+    use axum::{Json, Router};
+    use serde_json::json;
+    use tokio::net::TcpListener;
+    use tokio::runtime::Runtime;
+
+    use super::*;
+    use crate::client::Encryption;
+
+    #[test]
+    fn saved_policy_whose_outcome_cannot_be_checked_is_a_partial_job() {
+        let routes = Router::new().fallback(|method: Method| async move {
+            let status = match method {
+                Method::GET => StatusCode::INTERNAL_SERVER_ERROR,
+                _ => StatusCode::OK,
+            };
+            (status, Json(json!({"done": true})))
+        });
+        let runtime = Runtime::new().expect("a runtime");
+        let listener = runtime
+            .block_on(TcpListener::bind("127.0.0.1:0"))
+            .expect("a port");
+        let at = listener.local_addr().expect("an address").to_string();
+        runtime.spawn(axum::serve(listener, routes).into_future());
+        let client =
+            Client::new(at.clone(), at, Encryption::Never, None, None, None).expect("a client");
+
+        let disabled = NewFailover {
+            after_ms: None,
+            promotes: false,
+            attach_old_source: false,
+        };
+        let error = store(&client, &disabled, "Disabled.").expect_err("the check fails");
+        assert!(error.is::<Incomplete>(), "{error:#}");
+    }
+}
