@@ -79,10 +79,14 @@ fn gate_has_one_summary_and_fails_if_a_script_skips_a_test() {
     assert!(succeeded && !log.contains("Only a passed"), "{log}");
     assert!(log.contains("Skipped:\n  no server\n      t\n"), "{log}");
 
-    for script in [&format!("{script}; forbid_skipped"), "run_script false"] {
+    for script in [&format!("without_skips {script}"), "run_script false"] {
         let (log, succeeded) = run(&scratch, script, &[("INNER", inner)]);
         assert!(!succeeded && log.ends_with("\nFAILED\n"), "{log}");
     }
+
+    let dropped = "without_skips skipped t 'Debian no longer has mysql-9.7, but 10.1'";
+    let (log, succeeded) = run(&scratch, dropped, &[]);
+    assert!(succeeded && log.contains("Skipped:"), "{log}");
 }
 
 #[test]
