@@ -164,11 +164,18 @@ fn without_syncs(server: &Server, catch_up: impl FnOnce()) {
 /// Waits until a former source has caught up.
 fn restore_candidate(set: &ReplicaSet, clients: &Clients, old: usize) {
     let server = &set.servers[old];
-    let has_diverged = wait::until("the old source is attached, or has diverged", || {
+    let outcome = || {
         let status = set.status()?;
         let has_diverged = alerts_in(&status).any(|(name, _)| name == "candidate-diverged");
         (has_diverged || set.candidate_in(&status, old)?["ready"] == true).then_some(has_diverged)
+    };
+    // On a busy machine, it gains on the clients only once they stop.
+    let deadline = Instant::now() + wait::seconds(30);
+    let what = "the old source is attached, or has diverged";
+    wait::until(what, || {
+        (outcome().is_some() || Instant::now() > deadline).then_some(())
     });
+    let has_diverged = outcome().unwrap_or_else(|| clients.suspend(|| wait::until(what, outcome)));
     if has_diverged {
         // Otherwise each replay would add to the binlog that the next one has to replay.
         clients.suspend(|| rebuild(set, old));

@@ -100,10 +100,11 @@ impl Clients {
     }
 
     /// Lets no new requests [`arrive`](Self::arrive) while `work` runs.
-    pub fn suspend(&self, work: impl FnOnce()) {
+    pub fn suspend<T>(&self, work: impl FnOnce() -> T) -> T {
         self.shared.is_suspended.store(true, Ordering::SeqCst);
-        work();
+        let result = work();
         self.shared.is_suspended.store(false, Ordering::SeqCst);
+        result
     }
 
     /// Returns the commits so far. The clients stall while it is held.
