@@ -5,4 +5,5 @@ mod conventions;
 mod doc_examples;
 mod gate;
 mod links;
+mod scripts;
 mod workspace;
