@@ -39,11 +39,20 @@ impl Story {
         println!("          {text}");
     }
 
+    fn after(&self, start: Instant, text: &str) {
+        self.detail(&format!(
+            "after {:.1} s: {text}",
+            start.elapsed().as_secs_f64()
+        ));
+    }
+
     /// Runs a kingbus command, and shows it with its output.
     fn run(&self, set: &ReplicaSet, command: &str) {
         self.detail(&format!("$ kingbus {command}"));
         let arguments: Vec<&str> = command.split(' ').collect();
-        for line in set.cluster.leader_node().succeeds(&arguments).lines() {
+        let output = set.cluster.leader_node().succeeds(&arguments);
+        // Progress goes to the standard error, so it would appear after the result.
+        for line in output.lines().filter(|line| !line.ends_with("%)")) {
             self.detail(&format!("  {line}"));
         }
     }
@@ -99,7 +108,7 @@ fn kill_leader(story: &Story, set: &mut ReplicaSet) {
         "1. Killing the kingbus leader (kill -9) during writes. A replica is connected to it.",
     );
     let start = Instant::now();
-    let after = |text: &str| story.detail(&format!("after {:.1?}: {text}", start.elapsed()));
+    let after = |text: &str| story.after(start, text);
     cluster.nodes[leader].kill();
     let next = cluster.leader_other_than(leader);
     after(&format!("node {} is the leader", next + 1));
@@ -176,11 +185,11 @@ fn kill_source(story: &Story, set: &mut ReplicaSet) {
     });
     let source = &set.servers[promoted];
     source.run(&["INSERT INTO load_.rows_ VALUES (0, 1, 'committed after the failover')"]);
-    story.detail(&format!(
-        "after {:.1?}: {} is the source, and takes writes. The other replica needed no change.",
-        start.elapsed(),
-        set.address(promoted)
-    ));
+    let address = set.address(promoted);
+    story.after(
+        start,
+        &format!("{address} is the source, and takes writes. The other replica needed no change."),
+    );
     let other = if promoted == CANDIDATE {
         REPLICA
     } else {
