@@ -22,7 +22,10 @@ cargo() {
   [[ ! $* =~ test\(=([a-z_]+)\) ]] || names=${BASH_REMATCH[1]}
   for name in $names; do
     echo "<testcase name=\"$name\" classname=\"kingbus-e2e::e2e\">" >>"$(junit_file)"
-    NEXTEST_TEST_NAME=$name "$SELF" --exact "$SELF_TEST" && continue
+    if NEXTEST_TEST_NAME=$name "$SELF" --exact "$SELF_TEST"; then
+      [ ! -e "$(reported directory "$KINGBUS_REPORTS/$name" | sed -n 1p)" ] || echo "$name left its directory"
+      continue
+    fi
     echo '<failure type="test failure with exit code 101"/>' >>"$(junit_file)"
     status=100
   done
@@ -135,7 +138,7 @@ fn only_timeouts_are_retried_and_only_once() {
     ];
     let script = "section_e2e() { run_end_to_end 'all()' ROUNDS=3; }; section e2e";
     let (log, succeeded) = run(&scratch, script, &variables);
-    assert!(!succeeded, "{log}");
+    assert!(!succeeded && !log.contains("left its directory"), "{log}");
     for (name, count) in [
         ("flaky", 2),
         ("hangs", 2),

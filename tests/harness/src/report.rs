@@ -11,7 +11,7 @@
 //! | `skipped REASON` | the test cannot run on this machine |
 
 use std::cell::Cell;
-use std::fs::OpenOptions;
+use std::fs::{self, OpenOptions};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::Once;
@@ -46,8 +46,19 @@ pub fn skipped(reason: &str) {
 pub(crate) fn skip_rest(reason: &str) -> ! {
     assert!(is_collected(), "{reason}");
     skipped(reason);
-    // Its servers die with it, and the script removes its directories.
+    // Its servers die with it, and the script removes whatever they write until then.
+    remove_directories();
     process::exit(0);
+}
+
+/// Nodes preallocate their segments, so the directories of many skipped tests would fill the disk.
+fn remove_directories() {
+    let report = file().and_then(|path| fs::read_to_string(path).ok());
+    for line in report.unwrap_or_default().lines() {
+        if let Some(directory) = line.strip_prefix("directory ") {
+            let _ = fs::remove_dir_all(directory);
+        }
+    }
 }
 
 /// Records a temporary directory, and from then on every panic of any thread.
