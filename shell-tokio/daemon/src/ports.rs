@@ -69,7 +69,7 @@ impl Ports {
         let current = changes.clone();
         let access = move |config: &Config| {
             reloaded_budget.set_limit(config.client_memory_bytes);
-            let access = Access::new(&config.replicas, &authority, stored.clone());
+            let access = Access::new(config, &authority, stored.clone());
             let terms = AccessPolicy::new(config, &authority);
             (Arc::new(access), Arc::new(terms))
         };

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use kingbus_platform::config::Replicas;
+use kingbus_platform::config::Config;
 use kingbus_platform::tls::{self, Authority};
 use kingbus_protocol::auth::Password;
 use kingbus_protocol::compression::Algorithms;
@@ -25,7 +25,14 @@ pub struct Access {
 impl Access {
     /// Builds the settings from the configuration and the stored accounts. `authority` issues a
     /// certificate if none is configured.
-    pub fn new(config: &Replicas, authority: &Authority, stored: Arc<StoredAccounts>) -> Access {
+    pub fn new(config: &Config, authority: &Authority, stored: Arc<StoredAccounts>) -> Access {
+        let peer_host = config.cluster.as_ref().and_then(|cluster| {
+            let (host, _) = cluster.nodes.get(&cluster.id)?.rsplit_once(':')?;
+            Some(host)
+        });
+        let config = &config.replicas;
+        let advertised = [peer_host, config.report_host.as_deref()];
+        let advertised: Vec<&str> = advertised.into_iter().flatten().collect();
         let password = Password::new(config.password.reveal().as_bytes());
         let mut account = Account::new(config.user.clone(), &password);
         if let Some((user, password)) = &config.operator {
@@ -40,7 +47,7 @@ impl Access {
         let authorities = config.client_authorities.as_deref();
         let acceptor = match &config.certificate {
             Some((certificate, key)) => tls::acceptor(certificate, key, authorities),
-            None => tls::acceptor_of(authority, &config.listen, authorities),
+            None => tls::acceptor_of(authority, &config.listen, &advertised, authorities),
         };
         Access {
             account: Arc::new(account),

@@ -74,7 +74,7 @@ impl AccessPolicy {
         assert!(missing.is_none(), "the port would be open");
         let acceptor = match &config.certificate {
             Some((certificate, key)) => tls::acceptor(certificate, key, None),
-            None => tls::acceptor_of(authority, &config.listen.to_string(), None),
+            None => tls::acceptor_of(authority, &config.listen.to_string(), &[], None),
         };
         AccessPolicy {
             configured,

@@ -335,6 +335,24 @@ pub fn hostname() -> String {
     system.nodename().to_string_lossy().into_owned()
 }
 
+/// Returns the IP addresses of this machine's interfaces, as far as the kernel shows them.
+pub fn local_addresses() -> Vec<std::net::IpAddr> {
+    let read = |name| std::fs::read_to_string(format!("/proc/self/net/{name}")).unwrap_or_default();
+    let routes = read("fib_trie");
+    let lines: Vec<&str> = routes.lines().map(str::trim).collect();
+    let ipv4 = lines
+        .windows(2)
+        .filter(|pair| pair[1] == "/32 host LOCAL")
+        .filter_map(|pair| pair[0].rsplit(' ').next()?.parse().ok());
+    let interfaces = read("if_inet6");
+    let ipv6 = interfaces
+        .lines()
+        .filter_map(|line| u128::from_str_radix(line.split(' ').next()?, 16).ok())
+        .map(std::net::Ipv6Addr::from)
+        .filter(|address| !address.is_unicast_link_local());
+    ipv4.chain(ipv6.map(Into::into)).collect()
+}
+
 /// Returns the Unix time in seconds.
 pub fn unix_time() -> u64 {
     SystemTime::now()

@@ -303,6 +303,10 @@ pub fn hostname() -> String {
     "simulated".to_owned()
 }
 
+pub fn local_addresses() -> Vec<std::net::IpAddr> {
+    Vec::new()
+}
+
 /// Returns the simulated Unix time in seconds.
 pub fn unix_time() -> u64 {
     turmoil::since_epoch().map_or(0, |since| since.as_secs())

@@ -46,13 +46,19 @@ pub fn acceptor(
     with(chain, key, authorities)
 }
 
-/// Builds an acceptor with a certificate from the cluster's own CA, valid for this machine and the
-/// listen address.
+/// Builds an acceptor with a certificate from the cluster's own CA, valid for this machine, the
+/// addresses that it listens on, and the `advertised` hosts.
 pub fn acceptor_of(
     authority: &Authority,
     listen: &str,
+    advertised: &[&str],
     authorities: Option<&str>,
 ) -> Result<Acceptor, SettingError> {
+    let (certificate, key) = authority.issue(&own_names(listen, advertised));
+    with(vec![certificate], key, authorities)
+}
+
+fn own_names(listen: &str, advertised: &[&str]) -> Vec<String> {
     let host = listen.rsplit_once(':').map_or(listen, |(host, _)| host);
     let host = host.trim_start_matches('[').trim_end_matches(']');
     let everywhere = host
@@ -60,10 +66,16 @@ pub fn acceptor_of(
         .is_ok_and(|address| address.is_unspecified());
     let mut names = vec![os::hostname(), "localhost".to_owned()];
     names.extend(["127.0.0.1", "::1"].map(str::to_owned));
-    names.extend((!everywhere).then(|| host.to_owned()));
-    names.dedup();
-    let (certificate, key) = authority.issue(&names);
-    with(vec![certificate], key, authorities)
+    if everywhere {
+        names.extend(os::local_addresses().iter().map(IpAddr::to_string));
+    } else {
+        names.push(host.to_owned());
+    }
+    let advertised = advertised.iter().map(|host| host.trim_matches(['[', ']']));
+    names.extend(advertised.filter(|host| host.is_ascii()).map(str::to_owned));
+    let mut seen = std::collections::BTreeSet::new();
+    names.retain(|name| seen.insert(name.clone()));
+    names
 }
 
 fn with(
@@ -103,4 +115,18 @@ fn verifier(text: &str) -> Result<Arc<dyn ClientCertVerifier>, InvalidValue> {
         .allow_unauthenticated()
         .build()
         .map_err(InvalidValue::new)
+}
+
+#[test]
+fn certificate_covers_every_address_that_a_replica_may_be_given() {
+    let names = own_names("0.0.0.0:3307", &["[fd00::1]", "kb1"]);
+    let local = os::local_addresses();
+    let expected = local
+        .iter()
+        .map(IpAddr::to_string)
+        .chain(["fd00::1", "kb1"].map(str::to_owned));
+    assert!(
+        !local.is_empty() && expected.into_iter().all(|name| names.contains(&name)),
+        "{names:?}"
+    );
 }
