@@ -96,6 +96,7 @@ async function healthy(ui, { admin, source, candidates, replica }) {
   await ui.look('nodes');
   await ui.open('Replicas');
   await ui.sees(ui.row(replica), 'Streaming');
+  await ui.sees(ui.region('Candidates'), candidates[0], 'Replicating', 'Apply lag');
   await ui.look('replicas');
   await ui.open('Retention');
   await ui.sees(ui.region('Limits'), '7 days');

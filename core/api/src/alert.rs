@@ -191,6 +191,8 @@ kinds! {
     NoSpareConnection: Node since SIXTH,
     /// A candidate is unrelated, is being reloaded or is missing tables.
     CandidateIncomplete: Cluster since SIXTH,
+    /// A comparison has found that a candidate's rows differ from the source's.
+    CandidateDiffers: Cluster since SIXTH,
 }
 
 impl Kind {

@@ -198,9 +198,8 @@ impl Kind {
                 "The candidate's data is getting stale, and a failover to it would take longer or be \
                  impossible.",
                 "Fix any error that `SHOW REPLICA STATUS` shows on that server, and run `START REPLICA`. \
-                 If that shows no channel, first disable semi-sync there and point it at kingbus, like any \
-                 replica; on MariaDB, add `MASTER_DEMOTE_TO_SLAVE = 1` for a former source. If it is no \
-                 longer needed, run `kingbus candidates remove`.",
+                 If that shows no channel, run `kingbus replicas attach HOST:PORT`. If it is no longer \
+                 needed, run `kingbus candidates remove`.",
             ),
             Kind::CandidateLagging => (
                 "candidate-lagging",
@@ -268,18 +267,24 @@ impl Kind {
                 "candidate-incomplete",
                 Warning,
                 "The candidate may not have the source's data, so it is not promoted.",
-                "Mark it with `kingbus candidates maintenance`, load a complete copy of the source, start \
-                 its replication and end the maintenance. If its address \
-                 is wrong, run `kingbus candidates remove`.",
+                "Run `kingbus replicas rebuild HOST:PORT`. If its address is wrong, run `kingbus candidates \
+                 remove`.",
+            ),
+            Kind::CandidateDiffers => (
+                "candidate-differs",
+                Warning,
+                "A failover to it would change or lose rows, so it is promoted only if no other candidate \
+                 can be.",
+                "Run `kingbus replicas rebuild HOST:PORT`. If you repair the rows yourself, run `kingbus \
+                 replicas compare HOST:PORT` afterwards.",
             ),
             Kind::CandidateDiverged => (
                 "candidate-diverged",
                 Warning,
                 "The candidate has transactions that are not in the stored binlog, because it was the \
                  source or a client wrote to it. It is never promoted automatically.",
-                "Keep its data, which may be the only copy, and read these transactions with `mysqlbinlog`. \
-                 Do not reapply commits that a fence held back, because their clients may have retried them. \
-                 Then run `kingbus candidates maintenance` for the server, and reload it from a backup.",
+                "Run `kingbus replicas rebuild HOST:PORT`, which first saves these transactions to a file. \
+                 Do not reapply commits that a fence held back, because their clients may have retried them.",
             ),
             Kind::DuplicateNode => (
                 "node-doubled",

@@ -152,6 +152,8 @@ string_enum! {
         MissingTables = "missing_tables",
         Maintenance = "maintenance",
         UnpersistedRole = "unpersisted_role",
+        RowsDiffer = "rows_differ",
+        UnacknowledgedGtids = "unacknowledged_gtids",
     }
 }
 

@@ -29,4 +29,7 @@ pub struct CandidateLag {
     /// Age of the oldest stored transaction that it had not applied at its last check, in milliseconds.
     /// Null if that check failed.
     pub lag_ms: Option<u64>,
+    /// Why applications should not read from it, whatever its lag. A stopped applier is one reason.
+    #[serde(default)]
+    pub problem: Option<String>,
 }

@@ -17,6 +17,7 @@ pub mod gtid_position;
 pub mod input;
 pub mod inspection;
 pub mod purge_preview;
+pub mod read_routing;
 pub mod refusal;
 pub mod report;
 pub mod retention;

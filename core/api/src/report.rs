@@ -5,6 +5,7 @@ use kingbus_binlog::gtid::GtidSet;
 use serde::{Deserialize, Serialize};
 
 use super::alert::{Alert, Kind};
+use crate::failover_stats::CandidateLag;
 use crate::states::{DiskState, NodeRole, ReplicaState};
 use crate::status::{SourceStatus, json_only};
 
@@ -48,6 +49,10 @@ pub struct Report {
     /// The node's alerts.
     #[serde(rename = "findings")]
     pub alerts: Vec<Alert>,
+    /// The replication state of the candidates other than the source. Present only on the leader.
+    #[serde(default, with = "json_only")]
+    #[cfg_attr(feature = "schema", schemars(with = "Vec<CandidateLag>"))]
+    pub candidates: Vec<CandidateLag>,
 }
 
 impl Report {
@@ -76,6 +81,7 @@ impl Report {
                 for_ms: 0,
                 text: format!("Node {node}: {text}"),
             }],
+            candidates: Vec::new(),
         }
     }
 }

@@ -93,6 +93,7 @@ impl Reconciler {
                 ),
                 (Kind::SourceMisconfigured, unfenced(topology, server, watch)),
                 (Kind::CandidateDiverged, diverged(topology, server, watch)),
+                (Kind::CandidateDiffers, differs(topology, server)),
                 (
                     Kind::CandidateNotReplicating,
                     not_replicating(topology, server, watch),
@@ -358,6 +359,11 @@ fn unkillable(seen: &Observation) -> Option<&Session> {
 fn diverged(topology: Topology<'_>, server: &Server, watch: &Watch) -> Option<String> {
     let errant = topology.errant(server, watch.current()?);
     (!errant.is_empty()).then(|| format!("{server} has errant GTIDs: {}", gtids(&errant)))
+}
+
+fn differs(topology: Topology<'_>, server: &Server) -> Option<String> {
+    let tables = topology.differing_tables(server)?;
+    Some(format!("{server} differs from the source in {tables}"))
 }
 
 /// Explains why a server could not be made read-only, and what to do about it.

@@ -11,6 +11,7 @@ use serde::Serialize;
 
 use crate::checks::can_refetch_own;
 use crate::mysql::{Observation, Unobserved};
+use crate::servers::Watch;
 use crate::topology::Topology;
 use crate::view::Stream;
 
@@ -227,6 +228,16 @@ impl Topology<'_> {
         let may_be_loading = !has_only_unlogged_gtids(before)
             && (has_lost_channel || !seen.is_on("super_read_only"));
         has_only_unlogged_gtids(seen) && (has_gained || may_be_loading)
+    }
+
+    /// Whether a former source can have errant GTIDs other than the commits that semi-sync has held back.
+    pub(crate) fn is_released(&self, server: &Server, watch: &Watch) -> bool {
+        watch.current().is_some_and(|seen| {
+            let can_acknowledge =
+                seen.is_writable() && !seen.blocks_without_replica() && !seen.is_on("offline_mode");
+            let is_back = self.is_replicating(server, seen) && watch.errant.is_empty();
+            can_acknowledge || is_back
+        })
     }
 
     pub(crate) fn is_replicating(&self, server: &Server, seen: &Observation) -> bool {

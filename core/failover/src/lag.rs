@@ -23,6 +23,8 @@ const GRACE_MS: u64 = 60_000;
 
 const SAMPLES_MAX: usize = 256;
 
+const INCOMPLETE: &str = "may not have the source's data";
+
 /// Followers keep this too, so that an election does not clear an alert.
 #[derive(Debug, Default, Serialize)]
 pub struct LagMonitor {
@@ -89,6 +91,7 @@ impl LagMonitor {
                 server: server.to_string(),
                 replicating: false,
                 lag_ms: None,
+                problem: Some(INCOMPLETE.to_owned()),
             });
         candidates(topology)
             .map(|(server, watch)| CandidateLag {
@@ -96,6 +99,7 @@ impl LagMonitor {
                 replicating: watch.failing_since.is_none()
                     && stop_reason(topology, server, watch).is_none(),
                 lag_ms: self.lag_ms(topology, watch),
+                problem: read_problem(topology, server, watch),
             })
             .chain(unrelated)
             .collect()
@@ -167,6 +171,24 @@ fn candidates<'a>(topology: Topology<'a>) -> impl Iterator<Item = (&'a Server, &
         .filter(|(server, watch)| state.candidate(server).is_some() && watch.asked_at.is_some())
 }
 
+/// Explains why applications should not read from a candidate.
+fn read_problem(topology: Topology<'_>, server: &Server, watch: &Watch) -> Option<String> {
+    if topology.view.is_in_maintenance(server) {
+        return Some("is in maintenance".to_owned());
+    }
+    if !watch.errant.is_empty() {
+        return Some("has errant GTIDs".to_owned());
+    }
+    if let Some(reason) = stop_reason(topology, server, watch) {
+        return Some(reason);
+    }
+    if watch.mismatch.is_some() {
+        return Some(INCOMPLETE.to_owned());
+    }
+    let is_offline = watch.current()?.is_on("offline_mode");
+    is_offline.then(|| "is in offline_mode".to_owned())
+}
+
 /// Explains why a candidate is not known to replicate.
 fn stop_reason(topology: Topology<'_>, server: &Server, watch: &Watch) -> Option<String> {
     if let Some(error) = watch.error() {
@@ -187,7 +209,7 @@ fn stop_reason(topology: Topology<'_>, server: &Server, watch: &Watch) -> Option
         {
             return None;
         }
-        None => "it has no channel from kingbus. Set it up as a replica first",
+        None => "it has no channel from kingbus",
         Some(channel) => match (channel.receiver, channel.applier) {
             (true, true) => return None,
             (true, false) => "its applier is stopped",

@@ -133,6 +133,13 @@ impl Topology<'_> {
         verdict.unwrap_or_else(|| self.view.safeguards().missing_tables(server))
     }
 
+    /// Lists the tables in which `kingbus replicas compare` has found a candidate to differ.
+    pub(crate) fn differing_tables(&self, server: &Server) -> Option<String> {
+        let tables = self.view.safeguards().differing_tables.get(server)?;
+        let names: Vec<&str> = tables.iter().map(String::as_str).collect();
+        Some(printable(&names.join(", ")))
+    }
+
     /// Whether the next visit lists a server's tables. A switchover at `requested_at` starts a new round.
     pub(crate) fn is_listing_due(&self, server: &Server, requested_at: Option<Tick>) -> bool {
         let Some(seen) = self.current(server) else {

@@ -261,6 +261,15 @@ impl View {
             .map(|(version, _)| version)
     }
 
+    /// Returns the `HOST:PORT` of a node's shared MySQL port, once that node has reported.
+    pub fn mysql_address(&self, node: NodeId) -> Option<&str> {
+        let reported = || Some(&self.reports.get(&node)?.report.endpoints.mysql);
+        self.mysql_addresses
+            .get(&node)
+            .or_else(reported)
+            .map(String::as_str)
+    }
+
     /// Returns the port to which a stream's replicas must connect, if the shared one has the other flavor.
     pub fn required_port(&self, id: StreamId) -> Option<u16> {
         let (_, version) = self.source(id)?.identity.as_ref()?;

@@ -77,6 +77,7 @@ enum Paced {
     Change(StreamId),
     Share,
     Report,
+    Address,
     TrackAlerts,
 }
 
@@ -170,7 +171,7 @@ impl Host {
     ) -> Vec<Action> {
         self.view.now_ms = now.now_ms;
         for (from, report) in reports {
-            self.view.record(configured(from), report);
+            self.view.receive(configured(from), report);
         }
         let own = report(
             now,
@@ -215,11 +216,7 @@ impl Host {
                     .map(|(id, share)| Action::Share(id, share)),
             );
         }
-        if self.view.has_streams() && round.is_due(Paced::Report, REPORT_MS) {
-            round.actions.push(Action::Report(
-                self.view.reports[&self.view.node].report.clone(),
-            ));
-        }
+        round.report();
         let offer = self.balancer.next(&self.view);
         round
             .actions
@@ -459,6 +456,30 @@ impl Round<'_> {
         if is_current && in_flight.count() < CHANGES_MAX && self.is_due(Paced::Change(id), RETRY_MS)
         {
             self.actions.push(Action::Change(Box::new(change)));
+        }
+    }
+
+    /// Until there are streams, a node tells the others only its MySQL port, which replicas need.
+    fn report(&mut self) {
+        let own = &self.view.reports[&self.view.node].report;
+        if self.view.has_streams() {
+            if self.is_due(Paced::Report, REPORT_MS) {
+                self.actions.push(Action::Report(own.clone()));
+            }
+            return;
+        }
+        let version = self
+            .now
+            .default
+            .as_ref()
+            .map(|status| status.cluster_version);
+        let address = &own.endpoints.mysql;
+        if version >= Some(Version::SIXTH)
+            && !address.is_empty()
+            && self.is_due(Paced::Address, REPORT_MS)
+        {
+            self.actions
+                .push(Action::Report(Report::of_address(address)));
         }
     }
 

@@ -56,6 +56,8 @@ pub struct View {
     pub(crate) now_ms: u64,
     pub(crate) saved: Saved,
     pub(crate) reports: BTreeMap<NodeId, Received>,
+    /// The shared MySQL ports of the other nodes.
+    pub(crate) mysql_addresses: BTreeMap<NodeId, String>,
     /// Whether all of this node's copies have been caught up at some time since it started.
     pub(crate) has_caught_up: bool,
     /// When each alert that no copy keeps track of was first seen, by stream and node.
@@ -86,6 +88,12 @@ type Trailer = Vec<(CopyDetails, Vec<Alert>)>;
 type LaterAlerts = Vec<(StreamId, Vec<u8>)>;
 
 impl Report {
+    pub(crate) fn of_address(mysql: &str) -> Report {
+        let mut report = Report::default();
+        mysql.clone_into(&mut report.endpoints.mysql);
+        report
+    }
+
     pub fn encode(&self) -> Vec<u8> {
         let mut report = self.clone();
         let mut trailer = Trailer::with_capacity(report.copies.len());
@@ -155,6 +163,17 @@ impl View {
         [(StreamId::DEFAULT, DEFAULT)].into_iter().chain(others)
     }
 
+    pub(crate) fn receive(&mut self, node: NodeId, report: Report) {
+        let address = &report.endpoints.mysql;
+        let nodes = self.nodes();
+        self.mysql_addresses.insert(node, address.clone());
+        self.mysql_addresses
+            .retain(|node, _| nodes.contains_key(node));
+        if address.is_empty() || report != Report::of_address(address) {
+            self.record(node, report);
+        }
+    }
+
     pub(crate) fn record(&mut self, node: NodeId, report: Report) {
         let at_ms = self.now_ms;
         let since_ms = self.recent(node).map_or(at_ms, |last| last.since_ms);
@@ -204,7 +223,7 @@ impl View {
             .filter(|last| last.at_ms + UNREACHABLE_AFTER_MS >= self.now_ms)
     }
 
-    /// Nodes report only once there are streams. Until then the default stream's alerts decide.
+    /// Nodes report their state only once there are streams. Until then the default stream's alerts decide.
     pub(crate) fn is_reachable(&self, node: NodeId) -> bool {
         if self.has_streams() && self.reports.contains_key(&node) {
             return self.recent(node).is_some();

@@ -14,8 +14,8 @@ use crate::released_formats::checkpoint;
 
 #[test]
 fn fields_follow_version_5_with_their_tags() {
-    let fields: &[u8] = b"\x07\x00\x03\x01\x01\x01a\x07\x02\x01\x01a\x07\x01\x03\x04\
-        \x05\x01\x01a\x07\x01\x01t\x06\x01\x01a\x07";
+    let fields: &[u8] = b"\x09\x00\x03\x01\x01\x01a\x07\x02\x01\x01a\x07\x01\x03\x04\
+        \x05\x01\x01a\x07\x01\x01t\x06\x01\x01a\x07\x07\x01\x01a\x07\x01\x01u\x08\x01\x01a\x07";
     let bytes = checkpoint(state()).encode();
     assert!(bytes.ends_with(&[fields, fields].concat()), "{bytes:?}");
     assert_eq!(Checkpoint::decode(&bytes), Ok(checkpoint(state())));
@@ -27,6 +27,8 @@ fn unknown_tag_is_rejected() {
     let base = state.base.as_mut().expect("it has one");
     base.applied.catalog.safeguards.missing_tables.clear();
     base.applied.catalog.safeguards.unchecked.clear();
+    base.applied.catalog.safeguards.differing_tables.clear();
+    base.applied.catalog.safeguards.held_back.clear();
     let mut bytes = checkpoint(state).encode();
     *bytes.last_mut().expect("a tag") = 100;
     assert!(Checkpoint::decode(&bytes).is_err());
@@ -92,7 +94,9 @@ fn state() -> Applied {
             maintenance: [server.clone()].into(),
             quarantined: [(server.clone(), Quarantine::Reset)].into(),
             unchecked: [server.clone()].into(),
-            missing_tables: [(server, vec!["t".to_owned()])].into(),
+            missing_tables: [(server.clone(), vec!["t".to_owned()])].into(),
+            differing_tables: [(server.clone(), ["u".to_owned()].into())].into(),
+            held_back: [server].into(),
             is_source_unconfirmed: true,
             is_role_unpersisted: true,
         };

@@ -33,7 +33,8 @@ use crate::inspection::{
 };
 use crate::request::{Endpoint, Id, Raw, at};
 use crate::source::{
-    FailoverUpdate, NewCandidate, NewFailover, NewSwitch, Precheck, SourceSettings,
+    FailoverUpdate, NewCandidate, NewComparison, NewFailover, NewSwitch, Precheck, ReplicaSettings,
+    SourceSettings,
 };
 use crate::streams::{NewStream, StreamMove, StreamRebuild, StreamSettings};
 
@@ -87,6 +88,8 @@ pub const START_MAINTENANCE: Endpoint<Id, (), (), Done> =
     at("PUT /v1/source/candidates/{server}/maintenance");
 pub const END_MAINTENANCE: Endpoint<Id, (), (), Done> =
     at("DELETE /v1/source/candidates/{server}/maintenance");
+pub const RECORD_COMPARISON: Endpoint<Id, (), NewComparison, Done> =
+    at("POST /v1/source/candidates/{server}/comparison");
 pub const REMOVE_CANDIDATE: Endpoint<Id, (), (), Done> =
     at("DELETE /v1/source/candidates/{server}");
 pub const SET_FAILOVER: Endpoint<(), (), NewFailover, Done> = at("PUT /v1/source/failover");
@@ -103,6 +106,7 @@ pub const ARCHIVED_FILE: Endpoint<Id, (), (), Raw> = at("GET /v1/archive/files/{
 pub const TRANSACTION: Endpoint<(), Wanted, (), Place> = at("GET /v1/transaction");
 pub const RESTORE_POINT: Endpoint<(), WantedPoint, (), RestorePoint> = at("GET /v1/restore-point");
 pub const REPLICAS: Endpoint<(), (), (), Vec<Replica>> = at("GET /v1/replicas");
+pub const REPLICA_SETTINGS: Endpoint<(), (), (), ReplicaSettings> = at("GET /v1/replica-settings");
 pub const FORGET_REPLICA: Endpoint<Id, (), (), Done> = at("DELETE /v1/replicas/{server_id}");
 pub const PURGE: Endpoint<(), (), NewPurge, Done> = at("POST /purge");
 pub const RETENTION: Endpoint<(), (), (), Limits> = at("GET /v1/retention");

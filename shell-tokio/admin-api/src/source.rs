@@ -52,11 +52,51 @@ pub struct Precheck {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NewCandidate {
-    /// Same fields as in `PUT /source`. A new candidate inherits the source's TLS settings. For an
-    /// existing one, a request without `user` or `password` keeps every omitted field.
+    /// Same fields as in `PUT /source`. A new candidate inherits the source's TLS settings and `user`, but
+    /// not its password. For an existing one, a request without `user` or `password` keeps every omitted
+    /// field.
     pub server: NewSource,
     /// Lower values are preferred; defaults to the candidate's current priority, or to 100.
     pub priority: Option<u32>,
+}
+
+/// Body of `POST /v1/source/candidates/{server}/comparison`.
+#[derive(Default, Deserialize, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default, deny_unknown_fields)]
+pub struct NewComparison {
+    /// The tables that differ from the source's, each as `DATABASE.TABLE`.
+    pub different: Vec<String>,
+    /// The tables that are equal.
+    pub equal: Vec<String>,
+    /// Whether all other tables are equal too.
+    pub complete: bool,
+}
+
+/// What a server needs to replicate from a stream, except for the password.
+#[derive(Deserialize, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct ReplicaSettings {
+    /// `HOST:PORT` of the MySQL port of each node that stores the stream and has reported it.
+    pub nodes: Vec<String>,
+    /// The account in `[replicas]`.
+    pub user: String,
+    /// The compression algorithms that the nodes accept, if they require one.
+    pub compression_algorithms: Option<String>,
+    /// The server ID that replicas see.
+    pub server_id: u32,
+    /// The server UUID that replicas see.
+    pub server_uuid: String,
+}
+
+/// Query parameters of `GET /reader`.
+#[derive(Deserialize, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct ReaderQuery {
+    /// The most that the server may lag behind the source, such as `5s`.
+    /// Default: `10s`
+    pub max_lag: Option<String>,
 }
 
 /// Body of `PUT /v1/source/failover`.

@@ -15,7 +15,7 @@ use super::server::signature::{JsonDocument, Matches, Signature};
 use super::v1::binlog::{binlogs, files, replicas, restore_point, retention};
 use super::v1::cdc::{self, undo};
 use super::v1::cluster::{doctor, events, members, operations, status, streams, users};
-use super::v1::source::{self, failover, writer};
+use super::v1::source::{self, failover, routing};
 use super::{Port, ui};
 
 /// One endpoint.
@@ -83,13 +83,24 @@ fn unversioned() -> Vec<Route> {
         route("GET /healthz", status::healthz, "Same as `/readyz`"),
         route(
             "GET /writer/{server}",
-            writer::by_name,
+            routing::writer_by_name,
             "Returns 200 if the MySQL server `HOST:PORT` may accept writes now, and 503 otherwise. Needs \
              no token",
         ),
         route(
             "GET /writer",
-            writer::by_haproxy_state,
+            routing::writer_by_haproxy_state,
+            "Same, for the server in the header that HAProxy adds with `http-check send-state`",
+        ),
+        route(
+            "GET /reader/{server}",
+            routing::reader_by_name,
+            "Returns 200 if the candidate `HOST:PORT` replicates and is within the lag limit, and 503 \
+             otherwise. Needs no token",
+        ),
+        route(
+            "GET /reader",
+            routing::reader_by_haproxy_state,
             "Same, for the server in the header that HAProxy adds with `http-check send-state`",
         ),
         route(
@@ -223,6 +234,11 @@ fn v1_routes() -> Vec<Route> {
             "Ends a candidate's maintenance",
         ),
         declared(
+            endpoints::RECORD_COMPARISON,
+            failover::record_comparison,
+            "Records which of a candidate's tables differ from the source's",
+        ),
+        declared(
             endpoints::REMOVE_CANDIDATE,
             failover::remove,
             "Removes a failover candidate (`HOST:PORT`)",
@@ -261,6 +277,11 @@ fn v1_routes() -> Vec<Route> {
             endpoints::REPLICAS,
             replicas::replicas,
             "Lists the clients that read binlog from any node",
+        ),
+        declared(
+            endpoints::REPLICA_SETTINGS,
+            replicas::settings,
+            "Returns the addresses and the account with which a server replicates from the cluster",
         ),
         declared(
             endpoints::FORGET_REPLICA,

@@ -418,8 +418,15 @@ fn endpoints(config: &Config) -> Endpoints {
             peer.filter(|_| is_any).map_or(host, |(host, _)| host)
         )
     };
+    let replicas = &config.replicas;
+    let mysql = named(replicas.listen.clone());
+    let (host, port) = mysql.rsplit_once(':').unwrap_or_default();
+    let host = replicas.report_host.as_deref().unwrap_or(host);
+    let port = replicas
+        .report_port
+        .map_or(port.to_owned(), |port| port.to_string());
     Endpoints {
-        mysql: named(config.replicas.listen.clone()),
+        mysql: format!("{host}:{port}"),
         admin: named(config.admin.listen.to_string()),
     }
 }

@@ -10,8 +10,11 @@ use crate::integrity::Mismatch;
 use crate::mysql::printable;
 use crate::topology::Topology;
 
-const SALVAGE: &str = "It may have the only copy of some transactions, so keep its data until you have \
-    recovered them from its binlog or decided to discard them.";
+const SALVAGE: &str = "It may have the only copy of some transactions. `kingbus replicas rebuild` saves them \
+    to a file, and then replaces its data.";
+
+const HELD_BACK: &str = "Its commits waited for kingbus when it was replaced, so no client was told that its \
+    errant transactions succeeded, unless it was then shut down cleanly or semi-sync timed out.";
 
 impl Checker<'_> {
     pub(super) fn tables(&mut self) {
@@ -33,10 +36,16 @@ impl Checker<'_> {
                 gtids(&errant)
             );
             self.checks.block(CheckCode::ErrantGtids, text);
+            if topology.view.safeguards().held_back.contains(self.server)
+                && errant.of_uuid(seen.uuid) == errant
+            {
+                self.checks
+                    .warn(CheckCode::UnacknowledgedGtids, HELD_BACK.to_owned());
+            }
         }
         let is_redundant = errant.is_empty() && topology.ahead(seen).is_empty();
         let remedy = if is_redundant {
-            "Rebuild it from a backup."
+            "Run `kingbus replicas rebuild`."
         } else {
             SALVAGE
         };
@@ -95,13 +104,13 @@ pub(crate) fn mismatch_blocker(
         Mismatch::Reloading => (
             CheckCode::Reloading,
             "Was emptied or reloaded, so it may not have the data of its GTIDs. When the load has \
-             finished, make it a replica of kingbus.".to_owned(),
+             finished, run `kingbus replicas attach`.".to_owned(),
         ),
         Mismatch::MissingTables => (
             CheckCode::MissingTables,
             format!(
-                "Is missing databases or tables that the source has: {}. Reload it from a copy of the \
-                 source.",
+                "Is missing databases or tables that the source has: {}. Run `kingbus replicas rebuild \
+                 {server}`.",
                 topology.missing_tables(server).join(", ")
             ),
         ),

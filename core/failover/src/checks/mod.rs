@@ -112,6 +112,10 @@ pub(crate) fn candidate(topology: Topology<'_>, server: &Server) -> Checks {
         checks.forbid(CheckCode::Maintenance, text);
         return checks;
     }
+    if let Some(tables) = topology.differing_tables(server) {
+        let text = format!("Differs from the source in {tables}, so it ranks last.");
+        checks.warn(CheckCode::RowsDiffer, text);
+    }
     let Some(seen) = topology.current(server) else {
         match topology.servers.get(server).and_then(|watch| watch.error()) {
             Some(error) => checks.forbid(

@@ -109,7 +109,8 @@ impl Dialect {
         self.release.replica_keyword()
     }
 
-    fn channel(self, name: &str) -> String {
+    /// Returns the `FOR CHANNEL` clause, with a leading space.
+    pub fn channel(self, name: &str) -> String {
         match self.release.has_channels() && !injected(Bug::AllChannelsReset) {
             true => format!(" FOR CHANNEL {}", quoted(name)),
             false => String::new(),

@@ -31,6 +31,19 @@ pub enum Privilege {
 }
 
 impl Privilege {
+    /// What replication, the schema history and failover use outside of a replication group.
+    pub const USUAL: [Privilege; 9] = [
+        Privilege::ReplicationSlave,
+        Privilege::ReplicationClient,
+        Privilege::Reload,
+        Privilege::Process,
+        Privilege::Event,
+        Privilege::References,
+        Privilege::ReplicationSlaveAdmin,
+        Privilege::SystemVariablesAdmin,
+        Privilege::ConnectionAdmin,
+    ];
+
     /// Returns the name in MySQL 8, and whether `SUPER` includes the privilege.
     fn names(self) -> (&'static str, bool) {
         match self {
@@ -93,8 +106,8 @@ impl Observation {
         self.missing_grant_via(self.release(), needed)
     }
 
-    /// The same for a statement that is run on a source of this release, and then replicated.
-    pub fn missing_grant_via(&self, source: Release, needed: &[Privilege]) -> Option<String> {
+    /// Returns the names of the missing privileges, as a source of this release knows them.
+    pub fn missing_privileges(&self, source: Release, needed: &[Privilege]) -> Vec<&'static str> {
         let mut names = Vec::new();
         for privilege in needed.iter().filter(|one| !self.has(**one)) {
             let name = privilege.name_in(self.release().min(source));
@@ -102,6 +115,13 @@ impl Observation {
                 names.push(name);
             }
         }
+        names
+    }
+
+    /// Like [`missing_grant`](Self::missing_grant), for a statement that is run on a source of this
+    /// release, and then replicated.
+    pub fn missing_grant_via(&self, source: Release, needed: &[Privilege]) -> Option<String> {
+        let names = self.missing_privileges(source, needed);
         let (user, host) = self
             .account
             .rsplit_once('@')

@@ -181,7 +181,7 @@ pub enum Question {
 
 impl Question {
     /// The queries that identify a server and its boot. Every observation starts with them.
-    pub(super) const BOOT: [Question; 6] = [
+    pub const BOOT: [Question; 6] = [
         Question::Identity,
         Question::MariadbIdentity,
         Question::FixClock,

@@ -49,6 +49,9 @@ impl Planner<'_> {
             {
                 changes.push(SafeguardChange::Unchecked(server.clone(), false));
             }
+            if safeguards.held_back.contains(server) && topology.is_released(server, watch) {
+                changes.push(SafeguardChange::Released(server.clone()));
+            }
             let wanted = match watch.current() {
                 Some(seen) => topology.quarantine(server, seen),
                 None if watch.was_reset => Some(Quarantine::Reset),

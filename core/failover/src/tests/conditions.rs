@@ -138,6 +138,18 @@ fn series_of_the_source_breaks_a_tie() {
             db(2),
         ),
         ("in maintenance", |set| set.start_maintenance(2), db(3)),
+        (
+            "preferred, but its rows differ",
+            |set| {
+                let catalog = &mut set.node.applied.catalog;
+                catalog.failover_state.candidates[0].priority = 1;
+                catalog
+                    .safeguards
+                    .differing_tables
+                    .insert(db(2), ["d.t".to_owned()].into());
+            },
+            db(3),
+        ),
     ];
     check(cases, |set| {
         let best = set

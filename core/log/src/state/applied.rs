@@ -317,8 +317,11 @@ impl Applied {
     fn command(&mut self, command: &Command, span: Span) {
         match command {
             Command::SetSource { definition, .. } => {
-                let before = std::mem::replace(&mut self.catalog.source, definition.clone());
                 let named = definition.as_ref().map(|source| source.server());
+                if self.cluster_version >= Version::SIXTH {
+                    self.catalog.note_held_back(named.as_ref());
+                }
+                let before = std::mem::replace(&mut self.catalog.source, definition.clone());
                 if named != before.as_ref().map(|source| source.server()) {
                     self.catalog.stood_down = None;
                 }

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::catalog::{Catalog, SourceDefinition};
 use super::failover_state::{FailoverChange, Server};
+use super::intents::Cause;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Safeguards {
@@ -27,6 +28,23 @@ pub struct Safeguards {
     /// Whether kingbus may have removed `read_only = OFF` from the persisted variables of the server in
     /// [`Catalog::identity`], which can be configured again under any address.
     pub is_role_unpersisted: bool,
+    /// The tables in which a comparison has found a candidate's rows to differ from the source's. At most
+    /// [`DIFFERING_TABLES_MAX`] are named, and [`MORE_TABLES`] stands for the rest.
+    pub differing_tables: BTreeMap<Server, BTreeSet<String>>,
+    /// The former sources whose commits have waited for kingbus ever since they were replaced.
+    pub held_back: BTreeSet<Server>,
+}
+
+pub const DIFFERING_TABLES_MAX: usize = 16;
+pub const MORE_TABLES: &str = "others";
+
+/// The result of comparing a candidate with the source. Tables are named as `DATABASE.TABLE`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ComparisonResult {
+    pub different: BTreeSet<String>,
+    pub equal: BTreeSet<String>,
+    /// Whether it covers all tables, and so replaces the earlier results.
+    pub is_complete: bool,
 }
 
 /// Why a server's GTID set does not prove that it has the data. It is stored as it is.
@@ -52,6 +70,9 @@ pub enum SafeguardChange {
     RoleUnpersisted(bool),
     MissingTables(Server, Vec<String>),
     Unchecked(Server, bool),
+    Compared(Server, ComparisonResult),
+    /// The server's errant GTIDs, if it gets any, may have been reported to clients.
+    Released(Server),
 }
 
 impl Safeguards {
@@ -76,6 +97,20 @@ impl Safeguards {
         self.quarantined.remove(server);
         self.missing_tables.remove(server);
         self.unchecked.remove(server);
+        self.differing_tables.remove(server);
+        self.held_back.remove(server);
+    }
+
+    fn record_comparison(&mut self, server: &Server, result: &ComparisonResult) {
+        let tables = self.differing_tables.entry(server.clone()).or_default();
+        tables.retain(|name| !result.is_complete && !result.equal.contains(name));
+        for name in &result.different {
+            if tables.len() < DIFFERING_TABLES_MAX {
+                tables.insert(name.clone());
+            } else if !tables.contains(name) {
+                tables.insert(MORE_TABLES.to_owned());
+            }
+        }
     }
 
     /// A configured source has passed the checks, or an operator has overridden them. Only a login ends
@@ -104,6 +139,25 @@ impl Catalog {
         }
         if let FailoverChange::Remove(server) = change {
             self.safeguards.forget(server);
+        }
+    }
+
+    /// Records it if this server becomes the source by a failover that semi-sync has fenced.
+    pub(super) fn note_held_back(&mut self, new: Option<&Server>) {
+        let intents = &self.failover_state.intents;
+        let Some((operation, old)) = intents.operation.as_ref().zip(self.source.as_ref()) else {
+            return;
+        };
+        let is_fenced = Some(&operation.to) == new
+            && operation.cause == Cause::Unreachable
+            && operation.origin == old.server()
+            && intents.source.waits_forever;
+        if is_fenced {
+            let known = self.servers();
+            self.safeguards.held_back.insert(old.server());
+            self.safeguards
+                .held_back
+                .retain(|server| known.contains(server));
         }
     }
 
@@ -151,6 +205,15 @@ impl Catalog {
             SafeguardChange::Unchecked(server, false) => {
                 safeguards.unchecked.remove(server);
             }
+            SafeguardChange::Compared(server, result) => {
+                safeguards.record_comparison(server, result);
+                safeguards.differing_tables.retain(|server, tables| {
+                    known.contains(server) && Some(server) != source.as_ref() && !tables.is_empty()
+                });
+            }
+            SafeguardChange::Released(server) => {
+                safeguards.held_back.remove(server);
+            }
             SafeguardChange::ConfirmSource => safeguards.is_source_unconfirmed = false,
             SafeguardChange::RoleUnpersisted(is_unpersisted) => {
                 safeguards.is_role_unpersisted = *is_unpersisted
@@ -184,4 +247,27 @@ impl Catalog {
     pub fn can_fail_over(&self) -> bool {
         self.source.is_some() && !self.failover_state.candidates.is_empty()
     }
+}
+
+#[test]
+fn differences_beyond_the_limit_are_cleared_only_by_a_complete_comparison() {
+    let server = Server {
+        host: "db2".to_owned(),
+        port: 3306,
+    };
+    let tables: BTreeSet<String> = (0..20).map(|number| format!("d.t{number}")).collect();
+    let mut safeguards = Safeguards::default();
+    let mut record = |different: &BTreeSet<String>, equal: &BTreeSet<String>, is_complete| {
+        let result = ComparisonResult {
+            different: different.clone(),
+            equal: equal.clone(),
+            is_complete,
+        };
+        safeguards.record_comparison(&server, &result);
+        Vec::from_iter(safeguards.differing_tables[&server].clone())
+    };
+    let none = BTreeSet::new();
+    assert_eq!(record(&tables, &none, true).len(), DIFFERING_TABLES_MAX + 1);
+    assert_eq!(record(&none, &tables, false), [MORE_TABLES]);
+    assert!(record(&none, &none, true).is_empty());
 }

@@ -3,9 +3,10 @@
 use kingbus_api::refusal::ErrorCode;
 use kingbus_base::version::Version;
 use kingbus_failover::Request;
+use kingbus_failover::mysql::printable;
 use kingbus_log::state::catalog::Command;
 use kingbus_log::state::failover_state::{CANDIDATES_MAX, FailoverChange, Server};
-use kingbus_log::state::safeguards::SafeguardChange;
+use kingbus_log::state::safeguards::{ComparisonResult, DIFFERING_TABLES_MAX, SafeguardChange};
 
 use super::FailoverHandler;
 
@@ -46,7 +47,35 @@ impl FailoverHandler<'_> {
                 .request_handler()
                 .refuse(token, ErrorCode::Rejected, &text);
         }
-        if server.is_service() || !catalog.definitions().any(|known| known.server() == server) {
+        let change = SafeguardChange::Maintenance(server.clone(), is_on);
+        self.change_candidate(token, &server, change);
+    }
+
+    /// Records the result of comparing a candidate with the source.
+    pub(crate) fn record_comparison(
+        &mut self,
+        token: u64,
+        server: Server,
+        mut result: ComparisonResult,
+    ) {
+        if !self.require_version(token, Version::SIXTH) {
+            return;
+        }
+        // The entry needs only the names that can change the record.
+        let safeguards = &self.node.applied.catalog.safeguards;
+        let recorded = safeguards.differing_tables.get(&server);
+        result
+            .equal
+            .retain(|name| recorded.is_some_and(|tables| tables.contains(name)));
+        let different = result.different.iter().take(DIFFERING_TABLES_MAX + 1);
+        result.different = different.map(|name| printable(name)).collect();
+        let change = SafeguardChange::Compared(server.clone(), result);
+        self.change_candidate(token, &server, change);
+    }
+
+    fn change_candidate(&mut self, token: u64, server: &Server, change: SafeguardChange) {
+        let catalog = &self.node.applied.catalog;
+        if server.is_service() || !catalog.definitions().any(|known| known.server() == *server) {
             let text =
                 format!("{server} is not a candidate server. `kingbus candidates` lists them.");
             return self
@@ -57,7 +86,7 @@ impl FailoverHandler<'_> {
         let command = Command::Safeguard {
             by: self.node.config.id.0,
             number,
-            change: SafeguardChange::Maintenance(server, is_on),
+            change,
         };
         self.request_handler().propose(token, number, &command);
     }

@@ -78,16 +78,20 @@ impl SourceTrailer {
     }
 }
 
-/// Encodes the fields of a report that cluster version 2 does not have: the [`SourceTrailer`], and then
-/// the replicas' names. Empty parts at the end are omitted.
+/// Encodes the fields of a report that cluster version 2 does not have: the [`SourceTrailer`], the
+/// replicas' names, and the candidates. Empty parts at the end are omitted.
 fn trailer(report: &Report) -> Vec<u8> {
     let source = report.source.as_ref().map(SourceTrailer::of);
     let source = source.unwrap_or_default();
     let names: Vec<_> = report.replicas.iter().map(|one| &one.name).collect();
-    let encoded = match names.iter().any(|name| name.is_some()) {
-        true => postcard::to_stdvec(&(source, names)),
-        false if source != SourceTrailer::default() => postcard::to_stdvec(&source),
-        false => Ok(Vec::new()),
+    let encoded = if !report.candidates.is_empty() {
+        postcard::to_stdvec(&(source, names, &report.candidates))
+    } else if names.iter().any(|name| name.is_some()) {
+        postcard::to_stdvec(&(source, names))
+    } else if source != SourceTrailer::default() {
+        postcard::to_stdvec(&source)
+    } else {
+        Ok(Vec::new())
     };
     encoded.expect("a report can be encoded")
 }
@@ -100,7 +104,9 @@ pub(crate) fn apply_trailer(report: &mut Report, trailer: &[u8]) {
     if let Some(source) = &mut report.source {
         fields.complete(source);
     }
-    let names: Vec<Option<String>> = postcard::from_bytes(names).unwrap_or_default();
+    let (names, candidates): (Vec<Option<String>>, _) =
+        postcard::take_from_bytes(names).unwrap_or_default();
+    report.candidates = postcard::from_bytes(candidates).unwrap_or_default();
     for (replica, name) in report.replicas.iter_mut().zip(names) {
         replica.name = name;
     }
@@ -284,6 +290,9 @@ impl Health {
         {
             source.state = SourceState::Streaming;
         }
+        if node.applied.cluster_version < Version::SIXTH {
+            report.candidates.clear();
+        }
         let trailer = trailer(&report);
         let mut payload = ControlMessage::Report(Box::new(report), self.ping(node))
             .encode()
@@ -391,6 +400,11 @@ impl Health {
                 alerts: Vec::new(),
                 // An unreachable leader's last word says nothing about the source now.
                 source: report.source.filter(|_| silent_ms <= UNREACHABLE_AFTER_MS),
+                candidates: if silent_ms <= UNREACHABLE_AFTER_MS {
+                    report.candidates
+                } else {
+                    Vec::new()
+                },
                 ..report
             });
             NodeReport {

@@ -17,6 +17,7 @@ use kingbus_log::state::cdc::CdcChange;
 use kingbus_log::state::consumers::ConsumerChange;
 use kingbus_log::state::failover_state::{FailoverChange, Server};
 use kingbus_log::state::index::{BinlogFile, ListedFile, Row};
+use kingbus_log::state::safeguards::ComparisonResult;
 use kingbus_log::state::schemas::{NewSchemas, Schemas};
 use kingbus_log::state::streams::{Placement, RegistryChange};
 use kingbus_protocol::accounts::AccountChange;
@@ -92,6 +93,12 @@ pub enum AdminInput {
         token: u64,
         server: Server,
         is_on: bool,
+    },
+    /// Record the result of comparing a candidate with the source.
+    RecordComparison {
+        token: u64,
+        server: Server,
+        result: ComparisonResult,
     },
     /// Record the position of a row change consumer, or remove the consumer.
     Consume { token: u64, change: ConsumerChange },

@@ -82,6 +82,12 @@ impl Action {
                 let verb = if *is_on { START } else { ("end", "Ended") };
                 (verb, format!("the maintenance of {server}"))
             }
+            AdminInput::RecordComparison { server, result, .. } => {
+                let count = result.different.len();
+                let object =
+                    format!("a comparison of {server}, with differences in {count} table(s)");
+                (("record", "Recorded"), object)
+            }
             AdminInput::Failover { request, .. } => match request {
                 Request::Switchover(switchover) if switchover.is_dry_run => return None,
                 Request::Switchover(switchover) => {

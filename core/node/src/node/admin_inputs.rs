@@ -157,6 +157,13 @@ impl Node {
             } => self
                 .failover_handler()
                 .set_maintenance(token, server, is_on),
+            AdminInput::RecordComparison {
+                token,
+                server,
+                result,
+            } => self
+                .failover_handler()
+                .record_comparison(token, server, result),
             AdminInput::Failover { token, request } => match request {
                 Request::Switchover(Switchover {
                     to,

@@ -165,6 +165,7 @@ impl Reporter<'_> {
                 REPLICAS_REPORTED_MAX,
             ),
             alerts: self.health.own_alerts(self.node),
+            candidates: self.failover.stats(self.node, self.ingest).candidates,
         }
     }
 

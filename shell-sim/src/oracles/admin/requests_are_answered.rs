@@ -60,6 +60,7 @@ impl Requests {
             | AdminInput::StepDown { token }
             | AdminInput::ChangeFailover { token, .. }
             | AdminInput::SetMaintenance { token, .. }
+            | AdminInput::RecordComparison { token, .. }
             | AdminInput::Consume { token, .. }
             | AdminInput::ChangeCdc { token, .. }
             | AdminInput::ChangeRegistry { token, .. }

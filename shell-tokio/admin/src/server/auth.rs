@@ -28,7 +28,9 @@ const WARNING_PAUSE: Duration = Duration::from_secs(3600);
 
 /// Whether a path needs no token: probes have none, and these reveal nothing sensitive.
 pub fn is_open(path: &str) -> bool {
-    ["/livez", "/readyz", "/healthz", "/writer"].contains(&path) || path.starts_with("/writer/")
+    ["/livez", "/readyz", "/healthz", "/writer", "/reader"].contains(&path)
+        || path.starts_with("/writer/")
+        || path.starts_with("/reader/")
 }
 
 /// The `Upgrade` header of a 426 response (RFC 9110, 15.5.22).

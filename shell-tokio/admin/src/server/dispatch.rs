@@ -20,11 +20,12 @@ use super::auth::is_open;
 use crate::{Port, error, refused};
 
 /// The routes that have no `/v1`, and no twin that has.
-const UNVERSIONED: [&str; 7] = [
+const UNVERSIONED: [&str; 8] = [
     "livez",
     "readyz",
     "healthz",
     "writer",
+    "reader",
     "metrics",
     "sources",
     "containerStats",

@@ -6,6 +6,7 @@ use kingbus_admin_api::cluster::NodeStatus;
 use kingbus_admin_api::source::leaders_source;
 use kingbus_api::alert::{AlertStatus, Severity};
 use kingbus_api::failover::CheckCode;
+use kingbus_api::failover_stats::CandidateLag;
 use kingbus_api::report::Report;
 use kingbus_api::states::{Commits, DiskState, NodeRole, SourceState};
 use kingbus_api::status::{DiskStatus, ReplicaStatus, SourceStatus, Status};
@@ -144,6 +145,9 @@ pub(crate) fn status(answer: &NodeStatus, colours: bool) -> String {
     if let Some(text) = admin_open {
         line("admin", text.clone());
     }
+    for candidate in status.candidate_lags() {
+        line("candidate", candidate_lag(candidate));
+    }
     for one in &status.replicas {
         line("replica", replica(one));
     }
@@ -155,6 +159,17 @@ pub(crate) fn status(answer: &NodeStatus, colours: bool) -> String {
         );
     }
     out + "\n" + &nodes(answer)
+}
+
+fn candidate_lag(candidate: &CandidateLag) -> String {
+    let mut text = candidate.server.clone();
+    if let Some(problem) = &candidate.problem {
+        text += &format!(" {problem}");
+    }
+    if let Some(ms) = candidate.lag_ms {
+        text += &format!(", apply lag {:.1} s", ms as f64 / 1e3);
+    }
+    text
 }
 
 /// Formats the table of nodes from their latest health reports, with the totals of all streams.

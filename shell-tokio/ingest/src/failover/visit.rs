@@ -9,7 +9,6 @@ use kingbus_failover::mysql::{
 };
 use kingbus_log::state::catalog::SourceDefinition;
 use kingbus_platform::config::Config;
-use kingbus_protocol::compression::Algorithm;
 use kingbus_source::Failure;
 use kingbus_sql_client::error::{SqlError, SqlFault};
 use kingbus_sql_client::{Options, SqlClient};
@@ -114,8 +113,7 @@ fn store_account(config: &Config, port: u16, local: IpAddr) -> StoreAccount {
                 .to_string()
         }),
         port,
-        compression: (!replicas.compression.has(Algorithm::Uncompressed))
-            .then(|| replicas.compression.to_string()),
+        compression: replicas.required_compression(),
         user: login_name(&replicas.user, config.stream_name()),
         password: replicas.password.reveal().to_owned(),
     }

@@ -28,7 +28,7 @@ use kingbus_base::invalid::InvalidValue;
 use kingbus_binlog::gtid::{GtidSet, Uuid};
 use kingbus_log::state::catalog::Start;
 use kingbus_node::config::{NodeOptions, SharedSettings};
-use kingbus_protocol::compression::{Algorithms, CompressionSettings};
+use kingbus_protocol::compression::{Algorithm, Algorithms, CompressionSettings};
 
 pub use self::admin_endpoint::AdminEndpoint;
 pub use self::archive::Archive;
@@ -134,6 +134,13 @@ pub struct Replicas {
     pub requires_tls: bool,
     /// Whether logins require a client certificate.
     pub requires_certificate: bool,
+}
+
+impl Replicas {
+    /// Returns the algorithms to configure on a replica, if it must use one.
+    pub fn required_compression(&self) -> Option<String> {
+        (!self.compression.has(Algorithm::Uncompressed)).then(|| self.compression.to_string())
+    }
 }
 
 /// Settings of the admin port.

@@ -14,7 +14,7 @@ const MYSQL_PORT: u16 = 3306;
 
 /// Settings of a source. `PUT` needs `host`, `user` and `password`, and resets the other omitted
 /// fields to their defaults, except for those of TLS. `PATCH` keeps every omitted field.
-#[derive(Default, Deserialize, Serialize)]
+#[derive(Clone, Default, Deserialize, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NewSource {

@@ -23,6 +23,7 @@ use kingbus_log::state::cdc::CdcChange;
 use kingbus_log::state::consumers::ConsumerChange;
 use kingbus_log::state::failover_state::{FailoverChange, Server};
 use kingbus_log::state::index::{BinlogFile, Row};
+use kingbus_log::state::safeguards::ComparisonResult;
 use kingbus_log::state::schemas::{NewSchemas, Schemas};
 use kingbus_log::state::streams::RegistryChange;
 use kingbus_node::config::NodeOptions;
@@ -348,6 +349,20 @@ impl NodeHandle {
             token,
             server,
             is_on,
+        })
+        .await
+    }
+
+    /// Records the result of comparing a candidate with the source.
+    pub async fn record_comparison(
+        &self,
+        server: Server,
+        result: ComparisonResult,
+    ) -> Result<(), Refusal> {
+        self.request(|token| AdminInput::RecordComparison {
+            token,
+            server,
+            result,
         })
         .await
     }

@@ -94,10 +94,15 @@ impl Switchboard {
         }
     }
 
-    /// Sends the host's report to the registered nodes.
+    /// Sends the host's report to the registered nodes, or without streams to the members.
     pub fn broadcast(&self, report: Bytes) {
         let frame = tag::bare(tag::REPORT, StreamId::DEFAULT, report);
-        for peer in self.address_book().registered() {
+        let book = self.address_book();
+        let has_streams = book.registered().next().is_some();
+        for peer in book
+            .registered()
+            .chain(book.members().filter(|_| !has_streams))
+        {
             peer.first().control().push(frame.clone());
         }
     }

@@ -19,14 +19,36 @@ const CONFIGURATION: &str = include_str!("../../../../deploy/haproxy/haproxy.cfg
 #[derive(Debug)]
 pub struct HaProxy {
     port: u16,
+    reader_port: u16,
     _process: Process,
 }
 
 impl HaProxy {
     /// Starts it with nothing but the addresses changed. Surplus servers and nodes get unused ports.
     pub fn start(set: &ReplicaSet) -> HaProxy {
-        let (port, check_port) = (ports::free(), ports::free());
-        let mut text = CONFIGURATION.to_owned();
+        let haproxy = HaProxy::start_with(set, CONFIGURATION.to_owned());
+        haproxy.connect_to(&set.servers[set.source_index()]);
+        haproxy
+    }
+
+    /// Starts it for a named stream, with the paths that the manual gives.
+    pub fn start_for_stream(set: &ReplicaSet, stream: &str) -> HaProxy {
+        let prefixed = |text: String, check: &str| {
+            text.replace(
+                &format!("uri /{check}"),
+                &format!("uri /v1/streams/{stream}/{check}"),
+            )
+        };
+        HaProxy::start_with(
+            set,
+            ["writer", "reader"]
+                .into_iter()
+                .fold(CONFIGURATION.to_owned(), prefixed),
+        )
+    }
+
+    fn start_with(set: &ReplicaSet, mut text: String) -> HaProxy {
+        let [port, reader_port, check_port] = [(); 3].map(|()| ports::free());
         let mut replace = |from: &str, to: String| {
             assert!(text.contains(from), "haproxy.cfg does not contain {from}");
             text = text.replace(from, &to);
@@ -34,6 +56,7 @@ impl HaProxy {
         replace("127.0.0.1:9305", format!("127.0.0.1:{check_port}"));
         replace("port 9305", format!("port {check_port}"));
         replace("0.0.0.0:3306", format!("127.0.0.1:{port}"));
+        replace("0.0.0.0:3308", format!("127.0.0.1:{reader_port}"));
         for at in 0..3 {
             let server = if at < set.servers.len() {
                 set.port(at)
@@ -54,9 +77,10 @@ impl HaProxy {
                 format!("127.0.0.1:{node}"),
             );
         }
-        let haproxy = HaProxy::run(&set.scratch, port, &text);
-        haproxy.connect_to(&set.servers[set.source_index()]);
-        haproxy
+        HaProxy {
+            reader_port,
+            ..HaProxy::run(&set.scratch, port, &text)
+        }
     }
 
     /// Starts it between replicas and three nodes, with the configuration from the manual.
@@ -90,7 +114,11 @@ impl HaProxy {
         let mut command = Command::new(crate::binaries::system("haproxy"));
         command.args(["-db", "-f"]).arg(file);
         let _process = Process::start("haproxy", command, &directory.join("log"));
-        HaProxy { port, _process }
+        HaProxy {
+            port,
+            reader_port: port,
+            _process,
+        }
     }
 
     /// Returns the port for clients.
@@ -100,10 +128,19 @@ impl HaProxy {
 
     /// Waits until a new connection reaches this server, and returns it.
     pub fn connect_to(&self, server: &Server) -> Conn {
-        wait::until("HAProxy forwards to the source", || {
-            let mut conn = connect_as_app(self.port).ok()?;
-            let reached: u16 = conn.query_first("SELECT @@GLOBAL.port").ok()??;
-            (reached == server.port()).then_some(conn)
-        })
+        connect(self.port, server)
     }
+
+    /// Waits until a new connection for reads reaches this server.
+    pub fn read_from(&self, server: &Server) {
+        connect(self.reader_port, server);
+    }
+}
+
+fn connect(port: u16, server: &Server) -> Conn {
+    wait::until("HAProxy forwards to the server", || {
+        let mut conn = connect_as_app(port).ok()?;
+        let reached: u16 = conn.query_first("SELECT @@GLOBAL.port").ok()??;
+        (reached == server.port()).then_some(conn)
+    })
 }

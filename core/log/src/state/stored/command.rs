@@ -70,6 +70,8 @@ impl Command {
                 | SafeguardChange::Quarantine(..)
                 | SafeguardChange::MissingTables(..)
                 | SafeguardChange::Unchecked(..)
+                | SafeguardChange::Compared(..)
+                | SafeguardChange::Released(_)
                 | SafeguardChange::ConfirmSource
                 | SafeguardChange::RoleUnpersisted(_) => tagged(
                     Version::SIXTH,

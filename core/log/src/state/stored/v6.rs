@@ -28,6 +28,8 @@ enum Field {
     RoleUnpersisted,
     MissingTables(BTreeMap<Server, Vec<String>>),
     Unchecked(BTreeSet<Server>),
+    DifferingTables(BTreeMap<Server, BTreeSet<String>>),
+    HeldBack(BTreeSet<Server>),
 }
 
 /// What a state and its base have in addition to version 2.
@@ -70,7 +72,9 @@ impl Field {
             | Field::SourceUnconfirmed
             | Field::RoleUnpersisted
             | Field::MissingTables(_)
-            | Field::Unchecked(_) => Version::SIXTH,
+            | Field::Unchecked(_)
+            | Field::DifferingTables(_)
+            | Field::HeldBack(_) => Version::SIXTH,
         }
     }
 
@@ -83,6 +87,8 @@ impl Field {
             is_source_unconfirmed,
             unchecked,
             is_role_unpersisted,
+            differing_tables,
+            held_back,
         } = applied.catalog.safeguards.clone();
         let fields = [
             (expected_voters > 0).then_some(Field::ExpectedVoters(expected_voters)),
@@ -92,6 +98,8 @@ impl Field {
             is_role_unpersisted.then_some(Field::RoleUnpersisted),
             (!missing_tables.is_empty()).then_some(Field::MissingTables(missing_tables)),
             (!unchecked.is_empty()).then_some(Field::Unchecked(unchecked)),
+            (!differing_tables.is_empty()).then_some(Field::DifferingTables(differing_tables)),
+            (!held_back.is_empty()).then_some(Field::HeldBack(held_back)),
         ];
         let fields: Vec<Field> = fields.into_iter().flatten().collect();
         assert!(
@@ -113,6 +121,8 @@ impl Field {
             Field::RoleUnpersisted => safeguards.is_role_unpersisted = true,
             Field::MissingTables(servers) => safeguards.missing_tables = servers,
             Field::Unchecked(servers) => safeguards.unchecked = servers,
+            Field::DifferingTables(servers) => safeguards.differing_tables = servers,
+            Field::HeldBack(servers) => safeguards.held_back = servers,
         }
     }
 }

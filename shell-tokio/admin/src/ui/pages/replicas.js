@@ -2,7 +2,7 @@
 
 import { replicaName, replicaState, replicasOf } from '../cluster.js';
 import { badge, banner, h, mono, muted, panel, render, table } from '../dom.js';
-import { duration, gtidCount, number, position } from '../format.js';
+import { capitalize, duration, gtidCount, number, position } from '../format.js';
 import { DEFAULT_STREAM, STREAM } from '../scope.js';
 
 /** @import { Status } from '../cluster.js' */
@@ -10,13 +10,24 @@ import { DEFAULT_STREAM, STREAM } from '../scope.js';
 /** @returns {import('../main.js').Page} */
 export function replicasPage() {
   const element = h('div', { class: 'stack' });
-  const panels = [loginHint, connectedPanel, disconnectedPanel, consumersPanel];
+  const panels = [loginHint, applyPanel, connectedPanel, disconnectedPanel, consumersPanel];
   return { element, show: (status) => render(element, panels.map((one) => one(status))) };
 }
 
 function loginHint() {
   return STREAM !== null && STREAM !== DEFAULT_STREAM &&
     banner('notice', `On the shared MySQL port, replicas log in with \`SOURCE_USER = 'USER@${STREAM}'\`.`);
+}
+
+/** @param {Status} status */
+function applyPanel(status) {
+  const candidates = status.nodes.find((one) => one.node === status.leader)?.report?.candidates ?? [];
+  const note = muted('kingbus logs in to these servers');
+  return candidates.length > 0 && panel('Candidates', note, table(candidates, [
+    ['Server', (one) => h('strong', {}, one.server)],
+    ['State', ({ problem }) => badge(problem ? 'critical' : 'ok', capitalize(problem ?? 'replicating'))],
+    ['Apply lag', (one) => (one.lag_ms === null ? 'unknown' : duration(one.lag_ms / 1000)), 'number'],
+  ], ''));
 }
 
 /** @param {Status} status */

@@ -5,9 +5,11 @@ use axum::extract::Path;
 use axum::response::Response;
 use kingbus_admin_api::Done;
 use kingbus_admin_api::binlog::{Replica, all_replicas};
+use kingbus_admin_api::source::ReplicaSettings;
+use kingbus_base::types::NodeId;
 use tracing::info;
 
-use crate::{Port, bad_request};
+use crate::{Port, bad_request, node_refusal};
 
 pub(crate) async fn replicas(port: Port) -> Result<Json<Vec<Replica>>, Response> {
     Ok(Json(all_replicas(&*port.status().await?)))
@@ -25,4 +27,28 @@ pub(crate) async fn forget(
     let done = done.await?;
     info!("forgot the replica with server ID {server_id}");
     Ok(done)
+}
+
+pub(crate) async fn settings(port: Port) -> Result<Json<ReplicaSettings>, Response> {
+    let status = port.status().await?;
+    let required_port = port.node().await.map_err(node_refusal)?.required_port();
+    let host = port.host.lock();
+    let view = host.view();
+    let shared = status
+        .members
+        .iter()
+        .filter_map(|member| view.mysql_address(NodeId(member.node)));
+    let nodes = shared.map(
+        |address| match required_port.zip(address.rsplit_once(':')) {
+            Some((port, (host, _))) => format!("{host}:{port}"),
+            None => address.to_owned(),
+        },
+    );
+    Ok(Json(ReplicaSettings {
+        nodes: nodes.collect(),
+        user: port.own.user.clone(),
+        compression_algorithms: port.config.borrow().replicas.required_compression(),
+        server_id: port.own.server_id,
+        server_uuid: port.own.server_uuid.to_string(),
+    }))
 }

@@ -8,7 +8,7 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use kingbus_admin_api::Done;
 use kingbus_admin_api::source::{
-    FailoverUpdate, NewCandidate, NewFailover, NewSwitch, leaders_source,
+    FailoverUpdate, NewCandidate, NewComparison, NewFailover, NewSwitch, leaders_source,
 };
 use kingbus_api::failover::{CandidateStatus, Check, CheckCode, FailoverStatus};
 use kingbus_api::refusal::{ErrorCode, Refusal};
@@ -17,6 +17,8 @@ use kingbus_api::status::SourceStatus;
 use kingbus_base::invalid::InvalidValue;
 use kingbus_failover::{Request, Role, Switchover};
 use kingbus_log::state::failover_state::{Candidate, FailoverChange, Policy, PolicyUpdate, Server};
+use kingbus_log::state::safeguards::ComparisonResult;
+use kingbus_platform::config::new_source::NewSource;
 use kingbus_platform::config::user_input;
 use tokio::time::{Instant, sleep};
 use tracing::info;
@@ -92,6 +94,11 @@ pub(crate) async fn add(
     });
     let server = match stored {
         Some(_) => server.with_defaults_if_complete(),
+        // Accounts replicate, so the source's user name is usually right.
+        None if server.user.is_none() && catalog.source.is_some() => Ok(NewSource {
+            port: Some(server_port),
+            ..server
+        }),
         None => server.with_defaults(),
     };
     let base = stored
@@ -283,6 +290,23 @@ pub(crate) async fn end_maintenance(
     let server = server(&named).map_err(bad_request)?;
     info!("request to end the maintenance of {server}");
     port.done(|node| async move { node.set_maintenance(server, false).await })
+        .await
+}
+
+pub(crate) async fn record_comparison(
+    port: Port,
+    Path(named): Path<String>,
+    body: JsonBody<NewComparison>,
+) -> Result<Json<Done>, Response> {
+    let server = server(&named).map_err(bad_request)?;
+    let body = body.parse().map_err(bad_request)?;
+    info!("request to record a comparison of {server} with the source");
+    let result = ComparisonResult {
+        different: body.different.into_iter().collect(),
+        equal: body.equal.into_iter().collect(),
+        is_complete: body.complete,
+    };
+    port.done(|node| async move { node.record_comparison(server, result).await })
         .await
 }
 

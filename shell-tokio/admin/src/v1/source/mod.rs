@@ -2,7 +2,7 @@
 
 pub(crate) mod failover;
 pub(crate) mod precheck;
-pub(crate) mod writer;
+pub(crate) mod routing;
 
 use axum::Json;
 use axum::http::StatusCode;
