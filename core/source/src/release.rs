@@ -89,6 +89,33 @@ impl Release {
         self.is_mysql_since([8, 0, 26])
     }
 
+    pub fn has_clone(self) -> bool {
+        self.is_mysql_since([8, 0, 17])
+    }
+
+    /// Whether CLONE accepts a donor of that release. Before 8.0.37, even the patch versions must match.
+    pub fn can_clone_from(self, donor: Release) -> bool {
+        self == donor || self.0[..2] == donor.0[..2] && self.min(donor).is_mysql_since([8, 0, 37])
+    }
+
+    /// Returns the statement that deletes the binlog and the GTIDs.
+    pub fn reset_binlog(self) -> &'static str {
+        if self.is_mysql_since([8, 2, 0]) {
+            "RESET BINARY LOGS AND GTIDS"
+        } else {
+            "RESET MASTER"
+        }
+    }
+
+    /// Returns the last word of `ALTER EVENT ... DISABLE ON REPLICA`.
+    pub fn event_replica_keyword(self) -> &'static str {
+        if self.is_mysql_since([8, 2, 0]) {
+            "REPLICA"
+        } else {
+            "SLAVE"
+        }
+    }
+
     /// Returns `REPLICA` or `SLAVE`.
     pub fn replica_keyword(self) -> &'static str {
         if self.has_replica_keywords() {

@@ -1,0 +1,85 @@
+//! Brings MySQL servers into service with kingbus, and takes them out again.
+//!
+//! ```text
+//! observe ── plan ── the operator agrees ── lock ── the same plan? ── run its steps ── verify
+//! ```
+//!
+//! A procedure has no state of its own. Its plan follows from what the servers show, and each step can be
+//! repeated, so a procedure that was interrupted anywhere resumes when it is started again.
+
+#![forbid(unsafe_code)]
+
+mod attach;
+mod channel;
+mod detach;
+mod error;
+mod history;
+mod inspection;
+mod plan;
+mod prepare;
+mod rebuild;
+mod semi_sync;
+mod session;
+mod settings;
+mod waits;
+mod world;
+
+pub use self::attach::Attach;
+pub use self::channel::ChannelSettings;
+pub use self::detach::Detach;
+pub use self::error::{Error, Problem};
+pub use self::inspection::candidate_address;
+pub use self::plan::{Plan, Step};
+pub use self::prepare::{Account, Prepare};
+pub use self::rebuild::{Dump, Method, Rebuild, Salvage, SalvageReader, Tools};
+pub use self::session::SESSION;
+pub use self::world::{Cluster, Login, Task, World};
+
+/// A change to one or more servers.
+pub enum Procedure {
+    Prepare(Prepare),
+    /// Makes the source's commits wait for kingbus, or stops that.
+    SemiSync(bool),
+    Attach(Attach),
+    Detach(Detach),
+    Rebuild(Rebuild),
+}
+
+impl Procedure {
+    /// Returns what remains to be done. It changes nothing.
+    pub fn plan(&self, world: &mut dyn World) -> Result<Plan, Error> {
+        match self {
+            Procedure::Prepare(prepare) => prepare.plan(world),
+            Procedure::SemiSync(is_on) => semi_sync::plan(world, *is_on),
+            Procedure::Attach(attach) => attach.plan(world),
+            Procedure::Detach(detach) => detach.plan(world),
+            Procedure::Rebuild(rebuild) => rebuild.plan(world),
+        }
+    }
+
+    /// Runs a plan that the operator has agreed to, and checks the outcome.
+    pub fn execute(&self, world: &mut dyn World, agreed: &Plan) -> Result<(), Error> {
+        // A failover can happen while the operator reads the plan.
+        agreed.lock(world)?;
+        let plan = self.plan(world)?;
+        if !plan.has_steps_of(agreed) {
+            return Err(Error::Changed);
+        }
+        match self {
+            Procedure::Prepare(_) | Procedure::SemiSync(_) => {
+                plan.run(world)?;
+                self.check_nothing_remains(world)
+            }
+            // Their last steps wait for the outcome.
+            Procedure::Attach(_) | Procedure::Detach(_) => plan.run(world),
+            Procedure::Rebuild(rebuild) => rebuild.execute(world, &plan),
+        }
+    }
+
+    fn check_nothing_remains(&self, world: &mut dyn World) -> Result<(), Error> {
+        match self.plan(world)?.steps.first() {
+            Some(step) => Err(Problem::Undone(step.title.clone()).of(&step.server)),
+            None => Ok(()),
+        }
+    }
+}

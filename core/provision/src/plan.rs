@@ -1,0 +1,219 @@
+//! Holds the steps of a procedure, and runs them in order.
+
+use std::collections::BTreeSet;
+
+use kingbus_failover::mysql::{Action, Dialect, StoreAccount};
+use kingbus_log::state::failover_state::Server;
+
+use crate::error::{Error, Problem};
+use crate::rebuild::clone;
+use crate::session::on;
+use crate::waits::Condition;
+use crate::world::{Task, World};
+
+/// The user-level lock that a procedure holds on each server that it changes.
+const LOCK: &str = "kingbus_provision";
+
+/// What a plan shows in place of a password.
+pub(crate) const HIDDEN: &str = "...";
+
+/// What remains to be done.
+#[derive(Default)]
+pub struct Plan {
+    pub steps: Vec<Step>,
+    /// The steps that are expected after those. They are planned again then.
+    pub later: Vec<Step>,
+    /// What the operator should know, or has to do by hand.
+    pub notes: Vec<String>,
+}
+
+/// One change to a server, or one wait.
+pub struct Step {
+    pub server: Server,
+    pub title: String,
+    pub(crate) work: Work,
+}
+
+pub(crate) enum Work {
+    Sql {
+        statements: Vec<Statement>,
+        /// It is executed after them, even if one fails.
+        cleanup: Option<String>,
+    },
+    Clone(Statement),
+    Wait(Box<Condition>),
+    Task(Box<Task>),
+}
+
+pub(crate) struct Statement {
+    pub(crate) sql: String,
+    /// The same without a password.
+    pub(crate) shown: String,
+}
+
+impl From<String> for Statement {
+    fn from(sql: String) -> Statement {
+        Statement {
+            shown: sql.clone(),
+            sql,
+        }
+    }
+}
+
+impl Statement {
+    pub(crate) fn with_password(password: &str, build: impl Fn(&str) -> String) -> Statement {
+        Statement {
+            sql: build(password),
+            shown: build(HIDDEN),
+        }
+    }
+}
+
+/// Returns the statements of the reconciler's actions that need no account.
+pub(crate) fn statements_of(actions: &[Action], dialect: Dialect) -> Vec<String> {
+    let nobody = StoreAccount {
+        host: String::new(),
+        port: 0,
+        user: String::new(),
+        password: String::new(),
+        compression: None,
+    };
+    let each = actions.iter();
+    each.flat_map(|action| action.statements(dialect, &nobody))
+        .collect()
+}
+
+impl Plan {
+    pub(crate) fn push(&mut self, server: &Server, title: impl Into<String>, work: Work) {
+        self.steps.push(Step {
+            server: server.clone(),
+            title: title.into(),
+            work,
+        });
+    }
+
+    /// Adds a step, unless it has no statements.
+    pub(crate) fn sql<S: Into<Statement>>(
+        &mut self,
+        server: &Server,
+        title: impl Into<String>,
+        statements: impl IntoIterator<Item = S>,
+    ) {
+        let statements: Vec<Statement> = statements.into_iter().map(Into::into).collect();
+        if !statements.is_empty() {
+            let cleanup = None;
+            self.push(
+                server,
+                title,
+                Work::Sql {
+                    statements,
+                    cleanup,
+                },
+            );
+        }
+    }
+
+    /// Adds a step that `super_read_only` would reject. `read_only` keeps applications out meanwhile.
+    pub(crate) fn sql_past_fence(
+        &mut self,
+        server: &Server,
+        is_fenced: bool,
+        title: impl Into<String>,
+        statements: Vec<String>,
+    ) {
+        if !is_fenced || statements.is_empty() {
+            return self.sql(server, title, statements);
+        }
+        let lift = "SET GLOBAL super_read_only = OFF".to_owned();
+        let statements = [lift]
+            .into_iter()
+            .chain(statements)
+            .map(Into::into)
+            .collect();
+        let cleanup = Some("SET GLOBAL super_read_only = ON".to_owned());
+        self.push(
+            server,
+            title,
+            Work::Sql {
+                statements,
+                cleanup,
+            },
+        );
+    }
+
+    pub(crate) fn wait(&mut self, server: &Server, title: impl Into<String>, condition: Condition) {
+        self.push(server, title, Work::Wait(Box::new(condition)));
+    }
+
+    pub(crate) fn task(&mut self, server: &Server, title: impl Into<String>, task: Task) {
+        self.push(server, title, Work::Task(Box::new(task)));
+    }
+
+    pub(crate) fn has_steps_of(&self, other: &Plan) -> bool {
+        let outline = |step: &Step| (step.server.clone(), step.title.clone(), step.statements());
+        self.steps
+            .iter()
+            .map(outline)
+            .eq(other.steps.iter().map(outline))
+    }
+
+    /// Keeps other procedures away from the servers, until the sessions end.
+    pub(crate) fn lock(&self, world: &mut dyn World) -> Result<(), Error> {
+        let servers: BTreeSet<&Server> = self.steps.iter().map(|step| &step.server).collect();
+        for server in servers {
+            let query = format!("SELECT GET_LOCK('{LOCK}', 5), IS_USED_LOCK('{LOCK}')");
+            match on(world, server).rows(&query)?.concat().as_slice() {
+                [is_taken, _] if is_taken == "1" => {}
+                other => {
+                    return Err(Problem::Locked(other[1.min(other.len())..].concat()).of(server));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn run(&self, world: &mut dyn World) -> Result<(), Error> {
+        for step in &self.steps {
+            world.announce(&format!("{}: {}", step.server, step.title));
+            step.run(world)?;
+        }
+        Ok(())
+    }
+}
+
+impl Step {
+    /// Returns its SQL, without passwords.
+    pub fn statements(&self) -> Vec<String> {
+        match &self.work {
+            Work::Sql {
+                statements,
+                cleanup,
+            } => {
+                let shown = statements.iter().map(|statement| &statement.shown);
+                shown.chain(cleanup).cloned().collect()
+            }
+            Work::Clone(statement) => vec![statement.shown.clone()],
+            Work::Wait(_) | Work::Task(_) => Vec::new(),
+        }
+    }
+
+    fn run(&self, world: &mut dyn World) -> Result<(), Error> {
+        let server = &self.server;
+        match &self.work {
+            Work::Sql {
+                statements,
+                cleanup,
+            } => {
+                let mut execute = |sql: &String| on(world, server).execute(sql).map(drop);
+                let result = statements
+                    .iter()
+                    .try_for_each(|statement| execute(&statement.sql));
+                let cleaned = cleanup.iter().try_for_each(execute);
+                result.and(cleaned)
+            }
+            Work::Clone(statement) => clone::run(world, server, &statement.sql),
+            Work::Wait(condition) => condition.wait(world, server),
+            Work::Task(task) => world.perform(server, task),
+        }
+    }
+}

@@ -1,0 +1,305 @@
+//! Copies a donor with the server's own dump tool and client.
+
+use kingbus_base::sql::identifier;
+use kingbus_failover::mysql::{Action, printable};
+use kingbus_log::state::failover_state::Server;
+use kingbus_source::Release;
+
+use super::{marker, on_each_channel, other_engine_table, safety};
+use crate::error::{Error, Problem};
+use crate::inspection::Inspection;
+use crate::plan::Plan;
+use crate::session::{on, require};
+use crate::waits::Condition;
+use crate::world::{Task, World};
+
+const TO_DUMP: [&str; 6] = [
+    "SELECT",
+    "SHOW VIEW",
+    "TRIGGER",
+    "EVENT",
+    "LOCK TABLES",
+    "RELOAD",
+];
+
+/// `SUPER` lets the dump name the definers of its routines.
+const TO_LOAD: [&str; 11] = [
+    "CREATE",
+    "DROP",
+    "ALTER",
+    "INSERT",
+    "LOCK TABLES",
+    "CREATE VIEW",
+    "CREATE ROUTINE",
+    "ALTER ROUTINE",
+    "TRIGGER",
+    "EVENT",
+    "SUPER",
+];
+
+const ENABLED_EVENTS: &str = "SELECT EVENT_SCHEMA, EVENT_NAME, DEFINER FROM information_schema.events \
+    WHERE STATUS = 'ENABLED'";
+
+/// A column with a fixed number of decimals is dumped exactly.
+const FLOAT_COLUMNS: &str = "SELECT TABLE_SCHEMA, TABLE_NAME, COLUMN_NAME FROM information_schema.columns \
+    JOIN information_schema.tables USING (TABLE_SCHEMA, TABLE_NAME) WHERE DATA_TYPE = 'float' AND \
+    NUMERIC_SCALE IS NULL AND EXTRA NOT LIKE '%GENERATED' AND TABLE_TYPE <> 'VIEW' AND TABLE_SCHEMA NOT IN \
+    ('mysql', 'sys', 'information_schema', 'performance_schema')";
+
+/// The programs of one flavor on this machine.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Tools {
+    pub dump: String,
+    pub client: String,
+    /// That of the dump tool.
+    pub release: Release,
+}
+
+/// A dump of the donor that is piped into the client. The shell adds the connection options.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Dump {
+    pub donor: Server,
+    pub tools: Tools,
+    pub dump_options: Vec<&'static str>,
+    pub client_options: Vec<&'static str>,
+}
+
+impl Dump {
+    /// The GTIDs come first, so a dump that was cut off between two statements looks whole without this.
+    pub const LAST_LINE: &str = "-- Dump completed";
+
+    /// Returns options that read every definition, but no rows, and take no lock.
+    pub fn trial_options(&self) -> Vec<&'static str> {
+        let mut options = vec![
+            "--all-databases",
+            "--no-data",
+            "--skip-lock-tables",
+            "--routines",
+            "--events",
+        ];
+        options
+            .extend((!self.tools.release.flavor().is_mariadb()).then_some("--set-gtid-purged=OFF"));
+        options
+    }
+}
+
+pub(super) fn plan(
+    world: &mut dyn World,
+    recipient: &Inspection,
+    donor: &Inspection,
+    is_donor_named: bool,
+    databases: &[String],
+    plan: &mut Plan,
+) -> Result<(), Error> {
+    let (server, seen) = (&recipient.server, &recipient.seen);
+    require(server, seen, &TO_LOAD)?;
+    require(&donor.server, &donor.seen, &TO_DUMP)?;
+    let tools = world.tools(seen.release().flavor())?;
+    let locked_table = other_engine_table(world, &donor.server)?;
+    if let Some(obstacle) = obstacle(world, recipient, donor, &tools)? {
+        return Err(recipient.problem(Problem::CannotDump(obstacle)));
+    }
+    if let Some(table) = &locked_table {
+        let donor_name = &donor.server;
+        if donor.is_source() && !is_donor_named {
+            return Err(recipient.problem(Problem::CannotDump(format!(
+                "because of {table}, it would block all writes on the source until it ends. Name a replica \
+                 with --donor, or accept that with --donor {donor_name}"
+            ))));
+        }
+        plan.notes.push(format!(
+            "Because of {table}, the dump blocks writes on {donor_name} until it ends."
+        ));
+    }
+    let has_events = on(world, &donor.server).value(ENABLED_EVENTS)?.is_some();
+    let scheduler = |state: &str| {
+        (has_events && seen.is_on("event_scheduler"))
+            .then(|| format!("SET GLOBAL event_scheduler = {state}"))
+    };
+    plan.sql(server, "Stop its event scheduler", scheduler("OFF"));
+    plan.sql(server, "ERASE ALL ITS DATA", erasure(recipient, databases));
+    let dump = Dump {
+        donor: donor.server.clone(),
+        dump_options: options(&tools, locked_table.is_some()),
+        client_options: vec![
+            "--init-command=SET SESSION sql_log_bin = 0",
+            "--default-character-set=utf8mb4",
+            "--max-allowed-packet=1G",
+            "--binary-mode",
+        ],
+        tools,
+    };
+    let title = format!(
+        "Load the output of {} {} on {}",
+        dump.tools.dump,
+        dump.dump_options.join(" "),
+        donor.server
+    );
+    plan.task(
+        server,
+        "Try the dump tool and the client",
+        Task::TryTools(dump.clone()),
+    );
+    plan.wait(
+        server,
+        "Check that a dump keeps all FLOAT values",
+        Condition::ExactFloats(donor.server.clone()),
+    );
+    // Nothing may have changed if those two fail.
+    plan.steps.rotate_right(2);
+    plan.task(server, title, Task::Load(dump));
+    if has_events {
+        plan.wait(
+            server,
+            "Disable its scheduled events, as on any replica",
+            Condition::EventsDisabled,
+        );
+    }
+    plan.sql(server, "Start its event scheduler", scheduler("ON"));
+    plan.sql(server, "Mark the copy as complete", marker::end_dump());
+    Ok(())
+}
+
+/// The tools print a FLOAT with six digits. It changes if that text is closer to another FLOAT.
+pub(crate) fn check_floats(
+    world: &mut dyn World,
+    server: &Server,
+    donor: &Server,
+) -> Result<(), Error> {
+    for row in on(world, donor).rows(FLOAT_COLUMNS)? {
+        let [database, table, column] = &row[..] else {
+            continue;
+        };
+        let [database, table, column] = [database, table, column].map(|name| identifier(name));
+        let query = format!(
+            "SELECT 1 FROM {database}.{table} WHERE {column} <> 0 AND ABS({column} - CONCAT({column})) > \
+             POW(2, FLOOR(LOG2(GREATEST(ABS({column}), 1e-38))) - 24) LIMIT 1"
+        );
+        if on(world, donor).value(&query)?.is_some() {
+            let name = printable(&format!("{database}.{table}.{column}"));
+            return Err(Problem::RoundedFloats(name).of(server));
+        }
+    }
+    Ok(())
+}
+
+/// A dump of the source has them enabled, and each run would be an errant transaction.
+pub(crate) fn disable_events(world: &mut dyn World, server: &Server) -> Result<(), Error> {
+    let mut session = on(world, server);
+    let keyword = session.identify()?.release().event_replica_keyword();
+    session.execute(marker::UNLOGGED)?;
+    for row in session.rows(ENABLED_EVENTS)? {
+        let [database, name, definer] = &row[..] else {
+            continue;
+        };
+        // The event would otherwise get this account as its definer. A role has no host.
+        let definer = match definer.rsplit_once('@').unwrap_or((definer, "")) {
+            (role, "") => identifier(role),
+            (user, host) => format!("{}@{}", identifier(user), identifier(host)),
+        };
+        let [database, name] = [database, name].map(|name| identifier(name));
+        session.execute(&format!(
+            "ALTER DEFINER = {definer} EVENT {database}.{name} DISABLE ON {keyword}"
+        ))?;
+    }
+    Ok(())
+}
+
+fn obstacle(
+    world: &mut dyn World,
+    recipient: &Inspection,
+    donor: &Inspection,
+    tools: &Tools,
+) -> Result<Option<String>, Error> {
+    let series = |Release([major, minor, _])| format!("{major}.{minor}");
+    let (own, other) = (
+        series(recipient.seen.release()),
+        series(donor.seen.release()),
+    );
+    let packet_bytes = |target: &Inspection| {
+        target
+            .seen
+            .variable("max_allowed_packet")
+            .parse::<u64>()
+            .ok()
+    };
+    Ok(if own != other {
+        Some(format!(
+            "it runs {own} and the donor {other}, whose accounts are stored differently"
+        ))
+    } else if series(tools.release) != other {
+        Some(format!(
+            "{} is of version {}. Put that of {other} first on the PATH",
+            tools.dump,
+            series(tools.release)
+        ))
+    } else if packet_bytes(recipient) < packet_bytes(donor) {
+        Some(
+            "its max_allowed_packet is lower than the donor's, so a large row would not fit"
+                .to_owned(),
+        )
+    } else if !safety::prepared_transactions(world, &donor.server, &donor.seen)?.is_empty() {
+        Some(
+            "the donor has prepared XA transactions, which a dump leaves out. Wait until they end"
+                .to_owned(),
+        )
+    } else {
+        None
+    })
+}
+
+fn erasure(recipient: &Inspection, databases: &[String]) -> Vec<String> {
+    let seen = &recipient.seen;
+    let mut statements = vec![marker::UNLOGGED.to_owned()];
+    statements.extend(marker::start_dump());
+    statements.extend(on_each_channel(recipient, |name| {
+        vec![Action::Remove(name)]
+    }));
+    // Without its GTIDs, no replica or failover takes the rest for complete.
+    if seen.is_on("log_bin") || !seen.is_mariadb() {
+        statements.push(seen.release().reset_binlog().to_owned());
+    }
+    if seen.is_mariadb() {
+        statements.push("SET GLOBAL gtid_slave_pos = ''".to_owned());
+    }
+    statements.extend(
+        databases
+            .iter()
+            .map(|name| format!("DROP DATABASE {}", identifier(name))),
+    );
+    statements
+}
+
+/// Without a position option, the GTIDs of older tools do not match the rows, and 8.0 logs a `FLUSH TABLES`.
+fn options(tools: &Tools, locks_tables: bool) -> Vec<&'static str> {
+    let mut options = vec![
+        "--all-databases",
+        if locks_tables {
+            "--lock-all-tables"
+        } else {
+            "--single-transaction"
+        },
+        "--routines",
+        "--events",
+        "--triggers",
+        "--flush-privileges",
+        "--hex-blob",
+        // These list what the donor has loaded, which the recipient has not.
+        "--ignore-table=mysql.plugin",
+        "--ignore-table=mysql.component",
+        "--default-character-set=utf8mb4",
+        "--max-allowed-packet=1G",
+    ];
+    options.extend(if tools.release.flavor().is_mariadb() {
+        &[
+            "--gtid",
+            "--master-data=1",
+            "--ignore-table=mysql.gtid_slave_pos",
+        ][..]
+    } else if tools.release.has_replica_variables() {
+        &["--set-gtid-purged=ON", "--source-data=2"]
+    } else {
+        &["--set-gtid-purged=ON", "--master-data=2"]
+    });
+    options
+}

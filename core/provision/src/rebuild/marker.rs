@@ -1,0 +1,99 @@
+//! Records on a server how far its copy has got.
+//!
+//! A dump is loaded beside a database that gets a table when the load has ended. A clone replaces all
+//! databases but keeps the persisted variables, so it is marked in the list of donors. That mark names the
+//! server's previous clone, whose status could otherwise be mistaken for the new one's.
+
+use kingbus_base::sql::string_without_escapes as quoted;
+use kingbus_log::state::failover_state::Server;
+
+use super::clone;
+use crate::error::Error;
+use crate::inspection::Inspection;
+use crate::plan::Plan;
+use crate::session::on;
+use crate::settings;
+use crate::world::World;
+
+pub(crate) const DATABASE: &str = "kingbus_rebuild";
+
+pub(super) const UNLOGGED: &str = "SET SESSION sql_log_bin = 0, foreign_key_checks = 0";
+
+const DONORS: &str = "clone_valid_donor_list";
+const CLONE_MARK: &str = "kingbus-rebuild-after-";
+
+/// Whether a copy has finished, and the server has yet to be attached.
+pub(super) fn is_copied(world: &mut dyn World, target: &Inspection) -> Result<bool, Error> {
+    if let Some(is_loaded) = of_dump(world, &target.server)? {
+        return Ok(is_loaded);
+    }
+    let Some(previous) = previous_clone(target) else {
+        return Ok(false);
+    };
+    let last = clone::last(world, &target.server)?;
+    Ok(last.is_completed() && last.id != previous)
+}
+
+pub(crate) fn is_present(world: &mut dyn World, target: &Inspection) -> Result<bool, Error> {
+    Ok(previous_clone(target).is_some() || of_dump(world, &target.server)?.is_some())
+}
+
+/// Returns whether a dump has been loaded completely, or `None` if there is no marker.
+pub(super) fn of_dump(world: &mut dyn World, server: &Server) -> Result<Option<bool>, Error> {
+    let query = format!(
+        "SELECT (SELECT COUNT(*) FROM information_schema.tables WHERE TABLE_SCHEMA = '{DATABASE}') \
+         FROM information_schema.schemata WHERE SCHEMA_NAME = '{DATABASE}'"
+    );
+    Ok(on(world, server).value(&query)?.map(|tables| tables != "0"))
+}
+
+pub(super) fn start_dump() -> [String; 2] {
+    [
+        format!("CREATE DATABASE IF NOT EXISTS {DATABASE}"),
+        format!("DROP TABLE IF EXISTS {DATABASE}.loaded"),
+    ]
+}
+
+pub(super) fn end_dump() -> [String; 2] {
+    [
+        UNLOGGED.to_owned(),
+        format!("CREATE TABLE {DATABASE}.loaded (id INT PRIMARY KEY)"),
+    ]
+}
+
+/// Returns the statement that allows a donor, and sets the mark.
+pub(super) fn start_clone(target: &Inspection, donor: &Server, previous: &str) -> String {
+    let donors = format!("{donor},{CLONE_MARK}{previous}:1");
+    settings::set(&target.seen, DONORS, &quoted(&donors))
+}
+
+fn previous_clone(target: &Inspection) -> Option<&str> {
+    let (_, rest) = target.seen.variable(DONORS).split_once(CLONE_MARK)?;
+    rest.strip_suffix(":1")
+}
+
+/// Adds the steps that remove either marker, and leave the server read-only.
+pub(super) fn remove(
+    world: &mut dyn World,
+    target: &Inspection,
+    plan: &mut Plan,
+) -> Result<(), Error> {
+    let (server, title) = (&target.server, "Mark the rebuild as finished");
+    if previous_clone(target).is_some() {
+        let statements = [
+            format!("RESET PERSIST IF EXISTS {DONORS}"),
+            format!("SET GLOBAL {DONORS} = DEFAULT"),
+        ];
+        plan.sql(server, title, statements);
+    }
+    if of_dump(world, server)?.is_some() {
+        let statements = vec![UNLOGGED.to_owned(), format!("DROP DATABASE {DATABASE}")];
+        plan.sql_past_fence(
+            server,
+            target.seen.dialect().has_super_read_only,
+            title,
+            statements,
+        );
+    }
+    Ok(())
+}

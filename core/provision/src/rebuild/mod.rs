@@ -1,0 +1,309 @@
+//! Plans replacing a server's data with a copy, and attaching it.
+//!
+//! ```text
+//! checks ── isolate ── save errant transactions ── CLONE or dump ──┬── attach
+//!                                        a finished copy is there ─┘
+//! ```
+//!
+//! Nothing is erased before the copy starts. A marker on the server tells a later run whether it finished.
+
+pub(crate) mod clone;
+mod donor;
+pub(crate) mod dump;
+pub(crate) mod marker;
+pub(crate) mod safety;
+mod salvage;
+
+use kingbus_api::failover::CheckCode;
+use kingbus_base::checksum::crc32c;
+use kingbus_failover::mysql::{Action, Threads, printable};
+use kingbus_log::state::failover_state::Server;
+
+pub use self::dump::{Dump, Tools};
+pub use self::salvage::{Salvage, SalvageReader};
+use crate::attach::{self, Attach};
+use crate::error::{Error, Problem};
+use crate::inspection::{Inspection, gtids};
+use crate::plan::{Plan, statements_of};
+use crate::session::on;
+use crate::settings::{self, GTID_MODES};
+use crate::waits::Condition;
+use crate::world::{Login, Task, World};
+
+/// Turns an empty or diverged server into a replica.
+pub struct Rebuild {
+    pub attach: Attach,
+    /// By default, a healthy candidate, or else the source.
+    pub donor: Option<Server>,
+    /// By default, CLONE where it copies everything.
+    pub method: Option<Method>,
+    /// Databases that may be erased although the source does not have them.
+    pub erased: Vec<String>,
+    /// The server logs in to the donor with it.
+    pub login: Login,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Method {
+    Clone,
+    Dump,
+}
+
+impl Rebuild {
+    pub(crate) fn plan(&self, world: &mut dyn World) -> Result<Plan, Error> {
+        let mut target = Inspection::of_replica(world, &self.attach.server)?;
+        if marker::is_copied(world, &target)? {
+            match self.attach.check(world, &target) {
+                Ok(()) => return self.plan_attachment(world, target),
+                // The copy has become too old, or has been written to.
+                Err(Error::Server { .. }) => {}
+                Err(other) => return Err(other),
+            }
+        }
+        let (mut plan, method) = self.plan_copy(world, &target)?;
+        target.seen.channels = Some(Vec::new());
+        let mut later = Plan::default();
+        target.seen.variables.remove("rpl_semi_sync_source_enabled");
+        target.seen.persisted.iter_mut().for_each(|all| all.clear());
+        if method == Method::Dump {
+            settings::install_plugins(&mut later, &target.server, &target.seen);
+        }
+        self.attach.replicate(world, &target, &mut later)?;
+        self.attach.add_candidate(&target, &mut later);
+        self.attach.enter_service(&target, &mut later);
+        plan.later = later.steps;
+        plan.notes.extend(later.notes);
+        Ok(plan)
+    }
+
+    pub(crate) fn execute(&self, world: &mut dyn World, plan: &Plan) -> Result<(), Error> {
+        if plan.later.is_empty() {
+            return self.run_attachment(world, plan);
+        }
+        plan.run(world)?;
+        let target = Inspection::of_replica(world, &self.attach.server)?;
+        if settings::is_before(&target.seen, "ON") {
+            let mut fence = Plan::default();
+            settings::make_read_only(&mut fence, &target.server, &target.seen);
+            fence.run(world)?;
+            let remedy = "it has not loaded its persisted variables, so add gtid_mode = ON, \
+                enforce_gtid_consistency = ON and super_read_only = ON to its option file";
+            return Err(target.problem(Problem::NeedsRestart(remedy)));
+        }
+        self.attach.check(world, &target)?;
+        let plan = self.plan_attachment(world, target)?;
+        plan.lock(world)?;
+        self.run_attachment(world, &plan)
+    }
+
+    fn run_attachment(&self, world: &mut dyn World, plan: &Plan) -> Result<(), Error> {
+        let result = plan.run(world);
+        let problem = result.as_ref().err().and_then(Error::problem);
+        if let Some(Problem::Applier(_) | Problem::MissingTable(_)) = problem {
+            // The copy is bad, so the next run must not resume with it.
+            let target = Inspection::of(world, &self.attach.server)?;
+            let mut cleanup = Plan::default();
+            marker::remove(world, &target, &mut cleanup)?;
+            cleanup.run(world)?;
+        }
+        result
+    }
+
+    fn plan_copy(
+        &self,
+        world: &mut dyn World,
+        target: &Inspection,
+    ) -> Result<(Plan, Method), Error> {
+        let (server, seen) = (&target.server, &target.seen);
+        let databases = safety::check(world, target, &self.erased)?;
+        let donor = donor::choose(world, target, self.donor.as_ref())?;
+        let mut plan = Plan::default();
+        let method = self.choose_method(world, target, &donor, &mut plan)?;
+
+        attach::start_maintenance(&mut plan, target);
+        settings::make_read_only(&mut plan, server, seen);
+        plan.sql(server, "Stop replication", on_each_channel(target, stop));
+        let unchanged = Condition::Unchanged {
+            uuid: seen.uuid,
+            errant: target.errant(),
+        };
+        plan.wait(
+            server,
+            "Check that it has no new errant transactions",
+            unchanged,
+        );
+        save_errant(world, target, &mut plan)?;
+        settings::disable_semi_sync(&mut plan, server, seen);
+        configure(target, &mut plan);
+        let lift = seen
+            .dialect()
+            .has_super_read_only
+            .then_some("SET GLOBAL super_read_only = OFF");
+        plan.sql(
+            server,
+            "Disable super_read_only, and keep read_only",
+            lift.map(str::to_owned),
+        );
+        plan.wait(
+            server,
+            "Roll back any prepared XA transactions",
+            Condition::NoPreparedTransactions,
+        );
+        match method {
+            Method::Clone => clone::plan(world, target, &donor, &self.login, &mut plan)?,
+            Method::Dump => dump::plan(
+                world,
+                target,
+                &donor,
+                self.donor.is_some(),
+                &databases,
+                &mut plan,
+            )?,
+        }
+        if target.channels().any(|channel| channel.delay_s > 0) {
+            plan.notes
+                .push(format!("{server} will no longer be a delayed replica."));
+        }
+        Ok((plan, method))
+    }
+
+    fn choose_method(
+        &self,
+        world: &mut dyn World,
+        target: &Inspection,
+        donor: &Inspection,
+        plan: &mut Plan,
+    ) -> Result<Method, Error> {
+        if self.method == Some(Method::Dump) {
+            return Ok(Method::Dump);
+        }
+        match (clone::obstacle(world, target, donor)?, self.method) {
+            (None, _) => Ok(Method::Clone),
+            (Some(obstacle), Some(_)) => Err(target.problem(Problem::CannotClone(obstacle))),
+            (Some(obstacle), None) => {
+                plan.notes
+                    .push(format!("This uses a dump, because {obstacle}."));
+                Ok(Method::Dump)
+            }
+        }
+    }
+
+    fn plan_attachment(
+        &self,
+        world: &mut dyn World,
+        mut target: Inspection,
+    ) -> Result<Plan, Error> {
+        let mut plan = Plan::default();
+        attach::start_maintenance(&mut plan, &target);
+        // A clone has the donor's channels, but not its relay log.
+        let statements = on_each_channel(&target, |name| {
+            [stop(name.clone()), vec![Action::Remove(name)]].concat()
+        });
+        plan.sql(
+            &target.server,
+            "Remove the donor's replication settings",
+            statements,
+        );
+        target.seen.channels = Some(Vec::new());
+        let (server, seen) = (&target.server, &target.seen);
+        settings::install_plugins(&mut plan, server, seen);
+        self.attach.replicate(world, &target, &mut plan)?;
+        if target.is_candidate() {
+            plan.task(
+                server,
+                "Clear the result of its last comparison",
+                Task::ForgetDifferences,
+            );
+        }
+        settings::make_read_only(&mut plan, server, seen);
+        self.attach.add_candidate(&target, &mut plan);
+        marker::remove(world, &target, &mut plan)?;
+        self.attach.enter_service(&target, &mut plan);
+        Ok(plan)
+    }
+}
+
+fn stop(channel: String) -> Vec<Action> {
+    vec![Action::Stop(channel, Threads::Both)]
+}
+
+fn on_each_channel(target: &Inspection, actions: impl Fn(String) -> Vec<Action>) -> Vec<String> {
+    let channels = target.channels();
+    let actions: Vec<Action> = channels
+        .flat_map(|channel| actions(channel.name.clone()))
+        .collect();
+    statements_of(&actions, target.seen.dialect())
+}
+
+fn save_errant(world: &mut dyn World, target: &Inspection, plan: &mut Plan) -> Result<(), Error> {
+    let (server, errant) = (&target.server, target.errant());
+    if errant.is_empty() {
+        return Ok(());
+    }
+    let verdict = target
+        .cluster
+        .warning(server, CheckCode::UnacknowledgedGtids);
+    plan.notes.push(format!(
+        "{server} has errant GTIDs: {}. {}",
+        gtids(&errant),
+        verdict.map_or(
+            "Clients may have been told that they succeeded. Read the saved file, and apply what you need."
+                .to_owned(),
+            |text| format!("{text} Applying them again could duplicate a retry.")
+        )
+    ));
+    let (salvage, purged) = Salvage::plan(world, target)?;
+    if !purged.is_empty() {
+        plan.notes.push(format!(
+            "{server} no longer has the binlog of {}, so their changes cannot be saved.",
+            gtids(&purged)
+        ));
+    }
+    if let Some(salvage) = salvage {
+        plan.task(
+            server,
+            "Save its errant transactions to a file",
+            Task::Save(salvage),
+        );
+    }
+    Ok(())
+}
+
+/// Gives a new server the settings of a replica. It has no clients, so it needs no online switch.
+fn configure(target: &Inspection, plan: &mut Plan) {
+    let (server, seen) = (&target.server, &target.seen);
+    settings::enable_strict_mode(plan, server, seen);
+    if settings::is_before(seen, "ON") {
+        let modes = GTID_MODES
+            .iter()
+            .filter(|mode| settings::is_before(seen, mode));
+        let mut statements = vec![settings::set(seen, "enforce_gtid_consistency", "ON")];
+        statements.extend(modes.map(|mode| settings::set(seen, "gtid_mode", mode)));
+        plan.sql(server, "Enable GTIDs", statements);
+        settings::note_option_file(
+            plan,
+            server,
+            seen,
+            "gtid_mode = ON, enforce_gtid_consistency = ON",
+        );
+    }
+    if target.conflicting_id().is_some() {
+        // People choose small IDs, and kingbus's own start at 2^30.
+        let id = (1 << 29 | crc32c(&seen.uuid.0) >> 3).to_string();
+        plan.sql(
+            server,
+            "Give it a server ID of its own",
+            [settings::set(seen, "server_id", &id)],
+        );
+        settings::note_option_file(plan, server, seen, &format!("server_id = {id}"));
+    }
+}
+
+/// Returns one table whose engine is not InnoDB. Neither CLONE nor a consistent snapshot covers it.
+fn other_engine_table(world: &mut dyn World, server: &Server) -> Result<Option<String>, Error> {
+    let query = "SELECT CONCAT(TABLE_SCHEMA, '.', TABLE_NAME, ' (', ENGINE, ')') \
+        FROM information_schema.tables WHERE ENGINE <> 'InnoDB' AND TABLE_SCHEMA NOT IN ('mysql', 'sys', \
+        'information_schema', 'performance_schema') ORDER BY 1 LIMIT 1";
+    let name = on(world, server).value(query)?;
+    Ok(name.map(|name| printable(&name)))
+}

@@ -1,0 +1,93 @@
+//! Plans the settings and plugins that several procedures give a server.
+
+use kingbus_failover::mysql::{Action, Observation};
+use kingbus_log::state::failover_state::Server;
+use kingbus_log::state::intents::Persisted;
+
+use crate::plan::{Plan, statements_of};
+
+/// The values of `gtid_mode`, which changes only by one step at a time.
+pub(crate) const GTID_MODES: [&str; 4] = ["OFF", "OFF_PERMISSIVE", "ON_PERMISSIVE", "ON"];
+
+/// Returns the statement that sets a global variable, and persists it if the server can.
+pub(crate) fn set(seen: &Observation, name: &str, value: &str) -> String {
+    let scope = if seen.dialect().can_persist {
+        "PERSIST"
+    } else {
+        "GLOBAL"
+    };
+    format!("SET {scope} {name} = {value}")
+}
+
+/// Asks for these lines in the option file, if the server cannot persist them.
+pub(crate) fn note_option_file(plan: &mut Plan, server: &Server, seen: &Observation, lines: &str) {
+    if !seen.dialect().can_persist {
+        plan.notes.push(format!(
+            "{server} cannot persist settings. Add this to its option file, or a restart undoes it: {lines}"
+        ));
+    }
+}
+
+/// Whether a MySQL server has yet to reach this `gtid_mode`.
+pub(crate) fn is_before(seen: &Observation, mode: &str) -> bool {
+    let rank = |mode: &str| GTID_MODES.iter().position(|known| *known == mode);
+    !seen.is_mariadb() && rank(seen.variable("gtid_mode")) < rank(mode)
+}
+
+pub(crate) fn enable_strict_mode(plan: &mut Plan, server: &Server, seen: &Observation) {
+    if seen.is_mariadb() && !seen.is_on("gtid_strict_mode") {
+        let statement = set(seen, "gtid_strict_mode", "ON");
+        plan.sql(server, "Enable gtid_strict_mode", [statement]);
+        note_option_file(plan, server, seen, "gtid_strict_mode = ON");
+    }
+}
+
+/// Installs the semi-sync plugin, which stays disabled, and the clone plugin.
+pub(crate) fn install_plugins(plan: &mut Plan, server: &Server, seen: &Observation) {
+    let role = seen.release().semi_sync_role();
+    let mut statements = Vec::new();
+    if !seen.has_semi_sync_plugin() {
+        statements.push(format!(
+            "INSTALL PLUGIN rpl_semi_sync_{role} SONAME 'semisync_{role}.so'"
+        ));
+    }
+    if lacks_clone_plugin(seen) {
+        statements.push(INSTALL_CLONE.to_owned());
+    }
+    plan.sql_past_fence(
+        server,
+        seen.is_on("super_read_only"),
+        "Install plugins",
+        statements,
+    );
+}
+
+pub(crate) const INSTALL_CLONE: &str = "INSTALL PLUGIN clone SONAME 'mysql_clone.so'";
+
+pub(crate) fn lacks_clone_plugin(seen: &Observation) -> bool {
+    seen.release().has_clone() && !seen.variables.contains_key("clone_valid_donor_list")
+}
+
+pub(crate) fn make_read_only(plan: &mut Plan, server: &Server, seen: &Observation) {
+    let dialect = seen.dialect();
+    let actions = [Action::Fence, Action::Persist(Persisted::both(true))];
+    plan.sql(
+        server,
+        "Make it read-only",
+        statements_of(&actions, dialect),
+    );
+}
+
+/// On a replica, semi-sync would make the applier wait for acknowledgements that nobody sends.
+pub(crate) fn disable_semi_sync(plan: &mut Plan, server: &Server, seen: &Observation) {
+    let persisted = seen.persisted.as_ref();
+    let returns = persisted.and_then(|all| all.get("rpl_semi_sync_source_enabled"));
+    if seen.semi_sync().is_some() || returns.is_some_and(|value| value == "ON") {
+        let actions = [Action::DisableSemiSync { persist: true }];
+        plan.sql(
+            server,
+            "Disable semi-sync",
+            statements_of(&actions, seen.dialect()),
+        );
+    }
+}

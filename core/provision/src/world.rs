@@ -1,0 +1,121 @@
+//! Defines the I/O that a procedure asks for.
+
+use kingbus_api::failover::{CandidateStatus, CheckCode};
+use kingbus_binlog::Flavor;
+use kingbus_binlog::gtid::{GtidSet, Uuid};
+use kingbus_log::state::failover_state::Server;
+use kingbus_source::Reply;
+
+use crate::error::Error;
+use crate::rebuild::{Dump, Salvage, Tools};
+
+/// The servers, the cluster and the clock. The shell implements it with sockets, and the tests with a model.
+/// A call that fails may still have taken effect.
+pub trait World {
+    /// Executes a statement in the session with this server. If there is none, or it was lost, this logs in
+    /// and executes [`SESSION`](crate::SESSION) first.
+    fn query(&mut self, server: &Server, statement: &str) -> Result<Reply, Error>;
+
+    /// Like [`query`](Self::query), for a statement that can take days. Meanwhile, it reports the value of
+    /// the query `progress` from a second session.
+    fn query_long(
+        &mut self,
+        server: &Server,
+        statement: &str,
+        progress: &str,
+    ) -> Result<Reply, Error>;
+
+    fn cluster(&mut self) -> Result<Cluster, Error>;
+
+    /// Returns the transactions that the nodes have purged, and can serve from the archive.
+    fn archived(&mut self) -> Result<GtidSet, Error>;
+
+    /// Looks for the dump tool and the client of this flavor.
+    fn tools(&mut self, flavor: Flavor) -> Result<Tools, Error>;
+
+    fn perform(&mut self, server: &Server, task: &Task) -> Result<(), Error>;
+
+    fn sleep(&mut self, ms: u64);
+
+    /// Tells the operator that a step starts.
+    fn announce(&mut self, step: &str);
+
+    /// Tells the operator how the current step is going.
+    fn progress(&mut self, text: &str);
+}
+
+/// Work on a server that is not SQL.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Task {
+    Maintenance(bool),
+    AddCandidate,
+    /// Clears what a comparison has recorded.
+    ForgetDifferences,
+    /// Keeps the cluster from reporting the replica with this server ID as disconnected.
+    ForgetReplica(u32),
+    /// Writes transactions to a new file, and syncs it.
+    Save(Salvage),
+    /// Checks that the programs of a dump work, without copying anything.
+    TryTools(Dump),
+    Load(Dump),
+}
+
+/// A user name and password.
+#[derive(Clone)]
+pub struct Login {
+    pub user: String,
+    pub password: String,
+}
+
+/// The state of the stream.
+#[derive(Clone, Debug)]
+pub struct Cluster {
+    pub source: Server,
+    /// Whether a failover or switchover is in progress.
+    pub is_changing_source: bool,
+    /// Whether it replicates from the source as a semi-sync replica.
+    pub acknowledges: bool,
+    /// Includes `purged`.
+    pub stored: GtidSet,
+    pub purged: GtidSet,
+    pub server_id: u32,
+    pub server_uuid: Uuid,
+    /// The MySQL ports of its nodes.
+    pub nodes: Vec<Server>,
+    /// Includes those whose ports are unknown.
+    pub node_count: usize,
+    pub candidates: Vec<CandidateStatus>,
+}
+
+impl Cluster {
+    /// Returns the UUID under which a replica of this flavor knows the cluster.
+    pub(crate) fn identity(&self, flavor: Flavor) -> Uuid {
+        match flavor {
+            Flavor::MySql => self.server_uuid,
+            Flavor::MariaDb => Uuid::of_mariadb_server(self.server_id),
+        }
+    }
+
+    pub(crate) fn candidate(&self, server: &Server) -> Option<&CandidateStatus> {
+        let mut candidates = self.candidates.iter();
+        candidates.find(|candidate| address(candidate) == *server)
+    }
+
+    /// Returns the text of a candidate's warning.
+    pub(crate) fn warning(&self, server: &Server, code: CheckCode) -> Option<&str> {
+        let mut warnings = self.candidate(server)?.warnings.iter();
+        Some(&warnings.find(|check| check.code == code)?.text)
+    }
+}
+
+pub(crate) fn address(candidate: &CandidateStatus) -> Server {
+    Server {
+        host: candidate.host.clone(),
+        port: candidate.port,
+    }
+}
+
+/// Returns a host without the brackets of an IPv6 address.
+pub(crate) fn bare_host(server: &Server) -> &str {
+    server.host.trim_matches(['[', ']'])
+}
