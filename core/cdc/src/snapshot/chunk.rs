@@ -89,11 +89,7 @@ impl Chunk {
 }
 
 /// Reads the next row. Returns `None` if it is malformed.
-pub(super) fn read_row<'a>(
-    r: &mut Reader<'a>,
-    columns: usize,
-    cells: &mut Vec<Cell<'a>>,
-) -> Option<()> {
+pub fn read_row<'a>(r: &mut Reader<'a>, columns: usize, cells: &mut Vec<Cell<'a>>) -> Option<()> {
     cells.clear();
     for _ in 0..columns {
         cells.push(match r.rest().first()? {

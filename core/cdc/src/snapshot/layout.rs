@@ -55,8 +55,9 @@ struct KeyPart {
 }
 
 impl Layout {
-    /// Fails with the reason why the table cannot be read.
-    pub(super) fn parse(
+    /// Takes the results of the queries `Columns`, `Indexes` and `Status`. Fails with the reason why the
+    /// table cannot be read.
+    pub fn parse(
         name: &Name,
         target: &Target,
         described: &Rows,
@@ -167,12 +168,47 @@ impl Layout {
         })
     }
 
-    pub(super) fn has_key(&self) -> bool {
+    pub fn table(&self) -> &Table {
+        &self.table
+    }
+
+    pub fn has_key(&self) -> bool {
         !self.key.is_empty()
     }
 
+    /// Whether it must be read with [`scan`](Self::scan) instead of [`chunk`](Self::chunk).
+    pub fn needs_scan(&self) -> bool {
+        self.needs_scan
+    }
+
+    pub fn rows_estimated(&self) -> u64 {
+        self.rows_estimated
+    }
+
+    /// Returns the condition for the row with this key.
+    pub fn key_condition(&self, key: &[Vec<u8>]) -> Result<String, ReadError> {
+        let parts = self.key.iter().zip(&self.table.key).zip(key);
+        let equalities = parts.map(|((part, at), value)| {
+            let value = literal(&self.table.columns[*at], value).ok_or(ReadError::MalformedKey)?;
+            Ok(format!("{} = {value}", part.name))
+        });
+        Ok(equalities
+            .collect::<Result<Vec<_>, ReadError>>()?
+            .join(" AND "))
+    }
+
+    /// Returns the statement for the rows that meet any of these conditions.
+    pub fn lookup(&self, conditions: &[&str]) -> String {
+        format!(
+            "{} AND ({}) LIMIT {}",
+            self.select,
+            conditions.join(" OR "),
+            u64::MAX
+        )
+    }
+
     /// Returns the statement for all rows, whose first chunk has at most `limit`.
-    pub(super) fn scan(&self, limit: u64) -> Select {
+    pub fn scan(&self, limit: u64) -> Select {
         let Table {
             database,
             name,
@@ -193,7 +229,7 @@ impl Layout {
     }
 
     /// Returns the statement for the rows after a key, or after the start of one.
-    pub(super) fn chunk(
+    pub fn chunk(
         &self,
         after: &[Vec<u8>],
         until: Option<i128>,

@@ -37,7 +37,7 @@ use kingbus_rows::table_map::Column;
 use kingbus_schema::{Name, SchemaFollower};
 
 pub use self::checks::Target;
-pub use self::chunk::Chunk;
+pub use self::chunk::{Chunk, read_row};
 use self::contention::{Contention, Hold};
 use self::failures::Failures;
 use self::floors::Floors;

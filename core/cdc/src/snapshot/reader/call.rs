@@ -95,7 +95,7 @@ pub enum Query {
     Rollback,
     /// Holds off DDL until `Rollback`. Fails if the table is gone (1146), or a column is denied.
     Open(Name),
-    /// Name, data type, column type, character set, collation, `COLUMN_KEY` and `IS_NULLABLE`.
+    /// Name, data type, column type, character set, collation, `COLUMN_KEY`, `IS_NULLABLE` and `EXTRA`.
     Columns(Name),
     /// The columns of `SHOW INDEX`.
     Indexes(Name),
@@ -133,7 +133,7 @@ impl Query {
             ),
             Query::Columns(name) => format!(
                 "SELECT COLUMN_NAME, DATA_TYPE, COLUMN_TYPE, CHARACTER_SET_NAME, COLLATION_NAME, COLUMN_KEY, \
-                 IS_NULLABLE FROM information_schema.COLUMNS {} ORDER BY ORDINAL_POSITION",
+                 IS_NULLABLE, EXTRA FROM information_schema.COLUMNS {} ORDER BY ORDINAL_POSITION",
                 of_table(name)
             ),
             Query::Indexes(name) => format!("SHOW INDEX FROM {}", sql::table(name)),

@@ -19,6 +19,9 @@ use kingbus_api::refusal::{ErrorCode, Refusal};
 
 use self::attempt::{Attempt, Session};
 pub use self::call::{Answer, Call, Query, Server, Watermark};
+pub use self::queries::{
+    DENIED, INTERRUPTED, NO_TABLE, OUTDATED, SCAN_SESSION, SESSION, parse_owned,
+};
 use super::{Delay, Found, Read, Reply, Request};
 
 /// A read fails after this long without progress, which outlasts a failover. The caller must also

@@ -12,7 +12,7 @@ use crate::snapshot::error::ReadError;
 use crate::snapshot::{Found, Layout, Read, Rows, failure};
 
 /// Prepares a session to return values as they are stored, and to take no locks.
-pub(super) const SESSION: [&str; 2] = [
+pub const SESSION: [&str; 2] = [
     "character_set_results = binary, time_zone = '+00:00', sql_mode = 'ALLOW_INVALID_DATES', \
      max_sort_length = 8192, lock_wait_timeout = 30, autocommit = 1 \
      /*!80030 , show_gipk_in_create_table_and_information_schema = ON */",
@@ -20,18 +20,18 @@ pub(super) const SESSION: [&str; 2] = [
 ];
 
 /// A scan takes as long as its consumer does. The server ends it if that stalls for an hour.
-pub(super) const SCAN_SESSION: &str = "net_write_timeout = 3600, wait_timeout = 3600, \
+pub const SCAN_SESSION: &str = "net_write_timeout = 3600, wait_timeout = 3600, \
      sql_buffer_result = 0 /*!50708 , max_execution_time = 0 */ /*M! , max_statement_time = 0 */";
 
 /// This many tables are described before a snapshot is accepted, and as many more without a key.
 const CHECKED_TABLES_MAX: usize = 100;
 
-/// MySQL's errors for a missing privilege, a missing table, a statement that DDL has overtaken, and an
-/// interrupted statement.
-const DENIED: [u16; 4] = [1044, 1142, 1143, 1227];
-const NO_TABLE: [u16; 3] = [1049, 1146, 1356];
-const OUTDATED: [u16; 3] = [1054, 1176, 1412];
-const INTERRUPTED: [u16; 6] = [1053, 1205, 1213, 1317, 1927, 4031];
+/// MySQL's errors for a missing privilege.
+pub const DENIED: [u16; 4] = [1044, 1142, 1143, 1227];
+pub const NO_TABLE: [u16; 3] = [1049, 1146, 1356];
+/// DDL has overtaken the statement.
+pub const OUTDATED: [u16; 3] = [1054, 1176, 1412];
+pub const INTERRUPTED: [u16; 6] = [1053, 1205, 1213, 1317, 1927, 4031];
 
 /// The results that later statements of an attempt build on.
 #[derive(Debug, Default)]
@@ -205,7 +205,7 @@ impl Attempt {
 }
 
 /// Parses a GTID set in which each number is followed by `#` and a thread ID.
-fn parse_owned(text: &str) -> Result<GtidSet, Refusal> {
+pub fn parse_owned(text: &str) -> Result<GtidSet, Refusal> {
     let mut parts = text.split('#');
     let mut gtids = parts.next().unwrap_or_default().to_owned();
     gtids.extend(parts.map(|part| part.trim_start_matches(|c: char| c.is_ascii_digit())));

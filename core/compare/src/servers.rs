@@ -1,0 +1,303 @@
+//! Orders reads on the two servers by their GTIDs.
+
+use kingbus_binlog::gtid::{Gtid, GtidSet, Uuid};
+use kingbus_cdc::snapshot::Rows;
+use kingbus_cdc::snapshot::reader::{Query, parse_owned};
+use kingbus_source::{Release, Reply};
+
+use crate::Comparison;
+use crate::error::Error;
+use crate::world::{Side, World};
+
+const EXECUTED: &str = "SELECT @@GLOBAL.gtid_executed";
+
+const LAG_REPORT_MS: u64 = 2_000;
+const PAUSE_MS_MAX: u64 = 200;
+
+pub(crate) struct Servers<'a> {
+    pub(crate) world: &'a mut dyn World,
+    pub(crate) rows_per_s_max: Option<u64>,
+    timeout_ms: u64,
+    /// The replica's identity, if it runs MariaDB.
+    mariadb: Option<Uuid>,
+    /// When the rows read so far are within the rate limit.
+    due_us: u64,
+}
+
+/// Three reads of the same thing. The replica's state is one that the source had between its two.
+pub(crate) struct Reads<T> {
+    pub(crate) before: T,
+    pub(crate) replica: T,
+    pub(crate) after: T,
+    pub(crate) bracket: Bracket,
+}
+
+/// Each read reflects at least `low`, and at most `high`.
+pub(crate) struct Bracket {
+    low: GtidSet,
+    high: GtidSet,
+}
+
+/// Paces the retries of something, and ends them when there is no progress.
+pub(crate) struct Retry {
+    since_ms: u64,
+    pause_ms: u64,
+}
+
+impl<'a> Servers<'a> {
+    pub(crate) fn open(
+        world: &'a mut dyn World,
+        comparison: &Comparison,
+    ) -> Result<Servers<'a>, Error> {
+        let mut servers = Servers {
+            world,
+            rows_per_s_max: comparison.rows_per_s_max,
+            timeout_ms: comparison.timeout_ms,
+            mariadb: None,
+            due_us: 0,
+        };
+        let is_mariadb = servers.is_mariadb(Side::Source)?;
+        if servers.is_mariadb(Side::Replica)? != is_mariadb {
+            return Err(Error::OtherFlavor);
+        }
+        let identity = if is_mariadb {
+            "SELECT @@server_id"
+        } else {
+            "SELECT @@server_uuid"
+        };
+        let replica = servers.rows(Side::Replica, identity)?.concat();
+        if servers.rows(Side::Source, identity)?.concat() == replica {
+            return Err(Error::IsSource);
+        }
+        servers.mariadb = Uuid::of_identity(&replica.concat()).filter(|_| is_mariadb);
+        Ok(servers)
+    }
+
+    pub(crate) fn rows(&mut self, side: Side, statement: &str) -> Result<Rows, Error> {
+        rows_of(side, self.world.query(side, statement)?)
+    }
+
+    /// Passes on each row of the `SELECT` that has been sent.
+    pub(crate) fn fetch_all(
+        &mut self,
+        side: Side,
+        row: &mut dyn FnMut(&[u8]),
+    ) -> Result<(), Error> {
+        while !self.fetch(side, row)? {}
+        Ok(())
+    }
+
+    /// Passes on the next rows, and returns whether they were the last.
+    pub(crate) fn fetch(&mut self, side: Side, row: &mut dyn FnMut(&[u8])) -> Result<bool, Error> {
+        let end = self.world.fetch(side, row)?;
+        Ok(end.map(|reply| rows_of(side, reply)).transpose()?.is_some())
+    }
+
+    /// Sleeps as the rate limit requires after these rows. Idle time does not earn a burst.
+    pub(crate) fn throttle(&mut self, rows: u64) {
+        if let Some(rate) = self.rows_per_s_max {
+            let now_ms = self.world.now_ms();
+            let earliest_us = now_ms.saturating_sub(PAUSE_MS_MAX) * 1_000;
+            self.due_us = self.due_us.max(earliest_us) + rows * 1_000_000 / rate;
+            self.world
+                .sleep((self.due_us / 1_000).saturating_sub(now_ms));
+        }
+    }
+
+    pub(crate) fn read_both<T>(
+        &mut self,
+        mut read: impl FnMut(&mut Self, Side) -> Result<T, Error>,
+    ) -> Result<Reads<T>, Error> {
+        let low = self.await_source()?;
+        let before = read(self, Side::Source)?;
+        self.await_replica()?;
+        let replica = read(self, Side::Replica)?;
+        // With semi-sync, a replica can apply a transaction before the source shows it.
+        self.await_source()?;
+        let after = read(self, Side::Source)?;
+        let high = self.logged()?;
+        Ok(Reads {
+            before,
+            replica,
+            after,
+            bracket: Bracket { low, high },
+        })
+    }
+
+    /// Passes on at least the changes within a bracket. Fails if the source has been replaced meanwhile.
+    pub(crate) fn changes(
+        &mut self,
+        Bracket { low, high }: &Bracket,
+        tables: &str,
+        line: &mut dyn FnMut(&[u8]),
+    ) -> Result<(), Error> {
+        let mut retry = self.retry();
+        while !self.world.stored()?.contains_set(high) {
+            if !retry.pause(self) {
+                return Err(Error::ClusterStalled(self.timeout_s()));
+            }
+        }
+        if low == high {
+            return Ok(());
+        }
+        self.world.changes(low, tables, line)
+    }
+
+    /// Waits until the replica shows all that the source shows now.
+    pub(crate) fn await_replica(&mut self) -> Result<(), Error> {
+        let wanted = self.logged()?;
+        let mut retry = self.retry();
+        let mut applied = self.applied()?;
+        let mut report_at_ms = Some(self.world.now_ms() + LAG_REPORT_MS);
+        while !self.has_reached(&applied, &wanted) {
+            if report_at_ms
+                .take_if(|at_ms| self.world.now_ms() >= *at_ms)
+                .is_some()
+            {
+                self.world.report_lag();
+            }
+            if !retry.pause(self) {
+                return Err(Error::ReplicaStalled {
+                    missing: wanted.minus(&applied).to_string(),
+                    seconds: self.timeout_s(),
+                });
+            }
+            let earlier = std::mem::replace(&mut applied, self.applied()?);
+            if self.has_advanced(&earlier, &applied, &wanted) {
+                retry.renew(self);
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn retry(&self) -> Retry {
+        Retry {
+            since_ms: self.world.now_ms(),
+            pause_ms: 1,
+        }
+    }
+
+    fn is_mariadb(&mut self, side: Side) -> Result<bool, Error> {
+        let version = self.rows(side, "SELECT @@version")?.concat().concat();
+        Ok(Release::of(&version).flavor().is_mariadb())
+    }
+
+    fn timeout_s(&self) -> u64 {
+        self.timeout_ms / 1_000
+    }
+
+    /// Waits until the source shows all that it has logged now, and returns that.
+    fn await_source(&mut self) -> Result<GtidSet, Error> {
+        let logged = self.logged()?;
+        let end = self
+            .mariadb
+            .map(|_| self.coordinate("SHOW MASTER STATUS", 0, 1))
+            .transpose()?;
+        let mut retry = self.retry();
+        loop {
+            let is_visible = match end {
+                Some(end) => self.coordinate("SHOW STATUS LIKE 'binlog_snapshot_%'", 1, 3)? >= end,
+                None => self.gtids(Side::Source, EXECUTED)?.contains_set(&logged),
+            };
+            if is_visible {
+                return Ok(logged);
+            } else if !retry.pause(self) {
+                return Err(Error::SourceStalled(self.timeout_s()));
+            }
+        }
+    }
+
+    /// Returns at least the transactions that the source shows. For MariaDB, it is a position.
+    fn logged(&mut self) -> Result<GtidSet, Error> {
+        if self.mariadb.is_some() {
+            return self.gtids(Side::Source, "SELECT @@GLOBAL.gtid_binlog_pos");
+        }
+        let owned = self
+            .rows(Side::Source, &Query::Owned.sql())?
+            .concat()
+            .concat();
+        let mut logged = parse_owned(&owned).map_err(|refusal| Error::Io(refusal.to_string()))?;
+        logged.union(&self.gtids(Side::Source, EXECUTED)?);
+        Ok(logged)
+    }
+
+    /// Returns at most the transactions that the replica shows.
+    fn applied(&mut self) -> Result<GtidSet, Error> {
+        let Some(identity) = self.mariadb else {
+            return self.gtids(Side::Replica, EXECUTED);
+        };
+        let mut applied = self.gtids(Side::Replica, "SELECT @@GLOBAL.gtid_slave_pos")?;
+        // A former source has not replicated its own transactions.
+        applied.union(
+            &self
+                .gtids(Side::Replica, "SELECT @@GLOBAL.gtid_binlog_state")?
+                .of_uuid(identity),
+        );
+        Ok(applied)
+    }
+
+    fn has_reached(&self, applied: &GtidSet, wanted: &GtidSet) -> bool {
+        let Some(identity) = self.mariadb else {
+            return applied.contains_set(wanted);
+        };
+        // The number of an errant transaction says nothing about the source's.
+        let replicated = applied.minus(&applied.of_uuid(identity));
+        replicated.has_reached(&wanted.minus(applied))
+    }
+
+    /// Later transactions do not count, or a gap would be waited for forever.
+    fn has_advanced(&self, earlier: &GtidSet, applied: &GtidSet, wanted: &GtidSet) -> bool {
+        let new = applied.minus(earlier);
+        if self.mariadb.is_none() {
+            return new.intersects(wanted);
+        }
+        let awaited = wanted.domain_ends();
+        let is_awaited = |(domain, gtid): (u32, Gtid)| {
+            awaited.get(&domain).is_some_and(|end| gtid.gno <= end.gno)
+        };
+        new.domain_ends().into_iter().any(is_awaited)
+    }
+
+    fn gtids(&mut self, side: Side, query: &str) -> Result<GtidSet, Error> {
+        let text = self.rows(side, query)?.concat().concat();
+        text.parse()
+            .map_err(|error| Error::Io(format!("{side} reports malformed GTIDs: {error}")))
+    }
+
+    /// Returns the number of a binlog file and an offset in it, from two values of a result.
+    fn coordinate(&mut self, query: &str, file: usize, offset: usize) -> Result<[u64; 2], Error> {
+        let values = self.rows(Side::Source, query)?.concat();
+        let number = |at: usize| values.get(at)?.rsplit('.').next()?.parse().ok();
+        let coordinate = number(file).zip(number(offset)).map(Into::into);
+        coordinate
+            .ok_or_else(|| Error::Io(format!("the source has no binlog position in `{query}`")))
+    }
+}
+
+impl Retry {
+    /// Sleeps before the next try. Returns `false` instead if the time is up.
+    pub(crate) fn pause(&mut self, servers: &mut Servers<'_>) -> bool {
+        if servers.world.now_ms() - self.since_ms >= servers.timeout_ms {
+            return false;
+        }
+        servers.world.sleep(self.pause_ms);
+        self.pause_ms = (self.pause_ms * 2).min(PAUSE_MS_MAX);
+        true
+    }
+
+    pub(crate) fn renew(&mut self, servers: &Servers<'_>) {
+        self.since_ms = servers.world.now_ms();
+    }
+}
+
+fn rows_of(side: Side, reply: Reply) -> Result<Rows, Error> {
+    match reply {
+        Reply::Done => Ok(Rows::new()),
+        Reply::Rows { rows, .. } => Ok(rows),
+        Reply::Error { code, message } => Err(Error::Server {
+            side,
+            code,
+            message,
+        }),
+    }
+}

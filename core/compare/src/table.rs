@@ -1,0 +1,138 @@
+//! Compares one table, and starts over if DDL or a lost connection interferes.
+
+use kingbus_schema::{Name, exact_pattern};
+use serde::Deserialize;
+
+use crate::definition::{Definition, difference};
+use crate::error::{Error, Scope};
+use crate::report::{Difference, TableResult, Verdict};
+use crate::scan::Scan;
+use crate::servers::Servers;
+use crate::settle::{DIFFERENCES_MAX, Settlement};
+use crate::world::Side;
+
+/// A table gets this many attempts, even if each takes longer than the timeout.
+const ATTEMPTS_MIN: u32 = 3;
+
+/// What the two servers' definitions of a table allow.
+enum Definitions {
+    Dropped,
+    Different(Difference),
+    Equal(Box<[Definition; 2]>),
+}
+
+/// Returns `None` if the table has been dropped, and an error if no other table can be compared either.
+pub(crate) fn compare(
+    servers: &mut Servers<'_>,
+    name: &Name,
+) -> Result<Option<TableResult>, Error> {
+    let mut retry = servers.retry();
+    let mut attempts = 0;
+    let error = loop {
+        attempts += 1;
+        let error = match attempt(servers, name) {
+            Ok(result) => return Ok(result),
+            Err(error) => error,
+        };
+        let is_transient = matches!(error.scope(), Scope::Attempt | Scope::Connection);
+        if !(is_transient && (retry.pause(servers) || attempts < ATTEMPTS_MIN)) {
+            break error;
+        }
+    };
+    match error.scope() {
+        Scope::Attempt | Scope::Table => Ok(Some(TableResult {
+            name: name.clone(),
+            rows: 0,
+            verdict: Verdict::NotChecked(error.to_string()),
+        })),
+        Scope::Connection | Scope::Comparison => Err(error),
+    }
+}
+
+fn attempt(servers: &mut Servers<'_>, name: &Name) -> Result<Option<TableResult>, Error> {
+    match definitions(servers, name)? {
+        Definitions::Dropped => Ok(None),
+        Definitions::Different(difference) => Ok(Some(TableResult {
+            name: name.clone(),
+            rows: 0,
+            verdict: Verdict::Different(difference),
+        })),
+        Definitions::Equal(definitions) => {
+            let result = compare_rows(servers, &definitions)?;
+            // A new collation of the key could have made the chunks skip rows.
+            let now = Definition::read(servers, Side::Source, name)?;
+            match difference(Some(&definitions[0]), now.as_ref()) {
+                Some(_) => Err(Error::Outdated),
+                None => Ok(Some(result)),
+            }
+        }
+    }
+}
+
+fn definitions(servers: &mut Servers<'_>, name: &Name) -> Result<Definitions, Error> {
+    let source = Definition::read(servers, Side::Source, name)?;
+    let replica = Definition::read(servers, Side::Replica, name)?;
+    let Some(seen) = difference(source.as_ref(), replica.as_ref()) else {
+        let both = source.zip(replica).map(|both| Box::new(both.into()));
+        return Ok(both.map_or(Definitions::Dropped, Definitions::Equal));
+    };
+    for _ in 0..2 {
+        let reads = servers.read_both(|servers, side| Definition::read(servers, side, name))?;
+        let is_seen = |source: &Option<Definition>| {
+            difference(source.as_ref(), reads.replica.as_ref()).as_ref() == Some(&seen)
+        };
+        let mut is_proven = is_seen(&reads.before) && is_seen(&reads.after);
+        if is_proven {
+            servers.changes(&reads.bracket, &exact_pattern(name), &mut |line| {
+                is_proven &= !is_ddl(line)
+            })?;
+        }
+        if !is_proven {
+            return Err(Error::Outdated);
+        }
+    }
+    Ok(Definitions::Different(seen))
+}
+
+fn is_ddl(line: &[u8]) -> bool {
+    #[derive(Deserialize)]
+    struct Line {
+        op: String,
+    }
+    !serde_json::from_slice(line).is_ok_and(|Line { op }| op != "ddl")
+}
+
+fn compare_rows(
+    servers: &mut Servers<'_>,
+    definitions: &[Definition; 2],
+) -> Result<TableResult, Error> {
+    let mut settlement = Settlement::new(definitions);
+    let mut rows = 0;
+    let mut next = Some(0);
+    while let Some(first) = next.filter(|_| !settlement.is_full()) {
+        let scan = Scan::run(servers, definitions, first)?;
+        rows = scan.rows;
+        next = scan.ids.end().checked_add(1);
+        settlement.settle(servers, scan.suspects)?;
+    }
+    let is_complete = !settlement.is_full() && settlement.unsettled.is_none();
+    let mut differences = settlement.differences;
+    // This puts numbers in order too.
+    differences.sort_by(|one, other| (one.key.len(), &one.key).cmp(&(other.key.len(), &other.key)));
+    differences.truncate(DIFFERENCES_MAX);
+    let verdict = if differences.is_empty() {
+        settlement
+            .unsettled
+            .map_or(Verdict::Equal, Verdict::NotChecked)
+    } else {
+        Verdict::Different(Difference::Rows {
+            rows: differences,
+            is_complete,
+        })
+    };
+    Ok(TableResult {
+        name: definitions[0].name(),
+        rows,
+        verdict,
+    })
+}
