@@ -421,8 +421,8 @@ fn facts(row: &[Value]) -> Result<SourceFacts, Failure> {
     if gtid_mode != "ON" {
         let release = Release::of(&version);
         let text = format!(
-            "the source has gtid_mode={gtid_mode}, but kingbus requires GTIDs. Set gtid_mode=ON and \
-             enforce_gtid_consistency=ON on the source"
+            "the source has gtid_mode={gtid_mode}, but kingbus requires GTIDs. Set gtid_mode=ON on the \
+             source and on all of its replicas together"
         );
         return Err(Failure::from(text).caused_by(Misconfiguration::GtidsOff { release }));
     }

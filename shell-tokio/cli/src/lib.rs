@@ -9,6 +9,7 @@ pub mod help;
 mod init;
 mod offline;
 mod option_files;
+mod servers;
 mod source;
 mod status;
 mod terminal;
@@ -116,7 +117,7 @@ enum Command {
     Doctor(ScopeArgs),
     /// Show the timeline of elections, failovers, alerts and operators' actions
     Events(events::EventsArgs),
-    /// List the replicas and other binlog clients, with their lag
+    /// List, attach, rebuild or compare replicas
     Replicas(Resource<ReplicasCommand, ScopeArgs>),
     /// Manage the replication source
     Source(Resource<SourceCommand>),

@@ -17,7 +17,7 @@ pub async fn check(
     let identity = crate::Identity::anonymous(keys);
     match crate::test_connection(&identity, source).await {
         Ok(facts) => Ok((found(source, &facts), facts)),
-        Err(failure) => Err(with_remedy(failure, &source.user).into()),
+        Err(failure) => Err(with_remedy(failure, source).into()),
     }
 }
 
@@ -45,50 +45,38 @@ fn found(source: &SourceDefinition, facts: &SourceFacts) -> String {
     if facts.flavor().is_mariadb() {
         let warning = match facts.semi_sync_enabled {
             Some(true) => mariadb::wait_point_warning(&facts.variables),
-            _ => Some("Its commits do not wait for kingbus. See docs/guides/mariadb.md"),
+            _ => {
+                Some("Its commits do not wait for kingbus until `kingbus source enable-semi-sync`")
+            }
         };
         let warnings = warning
             .into_iter()
             .chain(mariadb::sync_warning(&facts.variables));
         out.extend(warnings.map(|text| format!("  {text}.\n")));
     } else if !facts.semi_sync {
-        let word = Release::of(&facts.version).semi_sync_role();
-        out += &format!(
-            "  Its commits do not wait for kingbus. To change that, run INSTALL PLUGIN \
-             rpl_semi_sync_{word} SONAME 'semisync_{word}.so'; and then enable semi-sync as in \
-             docs/guides/sources.md.\n"
-        );
-    }
-    if !facts.purged.is_empty() {
-        out += "  It no longer has its first transactions: a new replica needs a copy of the data, see \
-                docs/guides/replicas.md\n";
+        out += "  Its commits do not wait for kingbus. `kingbus source prepare` installs the plugin, and \
+                `kingbus source enable-semi-sync` turns it on once a node runs.\n";
     }
     out
 }
 
-/// Says how to enable GTIDs on a server of this release.
-fn enable_gtids(release: Release) -> String {
-    let statements = |scope: &str| {
-        format!(
-            "SET {scope} enforce_gtid_consistency = ON; SET {scope} gtid_mode = OFF_PERMISSIVE; \
-             SET {scope} gtid_mode = ON_PERMISSIVE; SET {scope} gtid_mode = ON;"
-        )
-    };
-    let settings = "gtid_mode=ON and enforce_gtid_consistency=ON";
-    match release {
-        _ if release.has_set_persist() => statements("PERSIST"),
-        _ if release.has_online_gtid_mode() => {
-            format!(
-                "{}\n  Then add {settings} to its my.cnf, or a restart turns them off",
-                statements("GLOBAL")
-            )
-        }
-        _ => format!("add log_slave_updates, {settings} to its my.cnf, and restart it"),
+/// Says how to enable GTIDs on a server of this release. Doing it on the source alone stops its replicas.
+fn enable_gtids(release: Release, prepare: &str) -> String {
+    if release.has_online_gtid_mode() {
+        return format!("run `{prepare}`, which switches it together with its replicas");
     }
+    "add log_slave_updates, gtid_mode=ON and enforce_gtid_consistency=ON to its my.cnf and that of each \
+     replica, and restart them all together"
+        .to_owned()
 }
 
 /// Appends the statement that fixes a connection error, if one is known.
-fn with_remedy(failure: Failure, user: &str) -> String {
+fn with_remedy(failure: Failure, source: &SourceDefinition) -> String {
+    let user = &source.user;
+    let prepare = format!(
+        "kingbus source prepare --host {} --account {user}",
+        source.server()
+    );
     let text = failure.text.replace(" with `kingbus source set`", "");
     let grant = |account: &str| format!("GRANT REPLICATION SLAVE, REFERENCES ON *.* TO {account};");
     let any_host = format!("'{user}'@'%'");
@@ -96,7 +84,7 @@ fn with_remedy(failure: Failure, user: &str) -> String {
         Some(Misconfiguration::RegistrationRefused { account }) => {
             grant(&account.unwrap_or(any_host))
         }
-        Some(Misconfiguration::GtidsOff { release }) => enable_gtids(release),
+        Some(Misconfiguration::GtidsOff { release }) => enable_gtids(release, &prepare),
         Some(Misconfiguration::BinlogOff) => {
             "remove skip-log-bin from its my.cnf, or add log_bin and server_id, and restart it"
                 .to_owned()
@@ -106,7 +94,7 @@ fn with_remedy(failure: Failure, user: &str) -> String {
             | Misconfiguration::LoginPaused
             | Misconfiguration::LoginRefused,
         ) => format!(
-            "if the account is missing: CREATE USER {any_host} IDENTIFIED BY '...'; {}",
+            "if the account is missing, run `{prepare}`, or: CREATE USER {any_host} IDENTIFIED BY '...'; {}",
             grant(&any_host)
         ),
         None => return text,

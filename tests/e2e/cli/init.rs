@@ -194,7 +194,7 @@ fn source_problems_are_reported_and_nothing_is_written() {
         &address(&source),
         REPL,
         REPL,
-        &["gtid_mode=OFF", "SET PERSIST gtid_mode = ON;"],
+        &["gtid_mode=OFF", "kingbus source prepare --host", "replicas"],
     );
     drop(source);
     let source = Server::start(&scratch, "no-binlog", &["--skip-log-bin"]);

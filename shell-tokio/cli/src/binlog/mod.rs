@@ -8,7 +8,7 @@ pub(crate) mod find;
 pub(crate) mod listings;
 mod output_file;
 pub(crate) mod purge;
-mod remote_files;
+pub(crate) mod remote_files;
 pub(crate) mod replicas;
 pub(crate) mod restore;
 pub(crate) mod retention;

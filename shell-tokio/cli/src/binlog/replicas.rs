@@ -1,4 +1,4 @@
-//! Implements `kingbus replicas`, which lists the connected clients and the disconnected replicas.
+//! Implements `kingbus replicas`, and its list of the connected clients and the disconnected replicas.
 
 use anyhow::Result;
 use clap::Subcommand;
@@ -12,6 +12,8 @@ use serde_json::json;
 use crate::client::fleet::{Fleet, OfStream, ScopeArgs};
 use crate::client::node_args::NodeArgs;
 use crate::client::note;
+use crate::servers::compare::CompareArgs;
+use crate::servers::replicas::{AttachArgs, RebuildArgs, ReplicaArgs};
 use crate::status::text::table;
 use crate::terminal::output::{is_json, json_only, message, response, show};
 
@@ -30,6 +32,19 @@ const HEADS: [&str; 8] = [
 pub(crate) enum ReplicasCommand {
     /// List the clients that read binlog from any node, and the replicas that have disconnected
     List(ScopeArgs),
+    /// Make a server that has the source's data replicate from kingbus
+    Attach(Box<AttachArgs>),
+    /// Make a replica replicate directly from the source
+    Detach(Box<ReplicaArgs>),
+    /// Replace the data of an empty or diverged server with a copy, and attach it
+    ///
+    /// Errant transactions are first saved to a file in the current directory. It ends with a comparison, and
+    /// has the exit code of that.
+    Rebuild(Box<RebuildArgs>),
+    /// Check that a server has the source's tables and rows, while writes continue
+    ///
+    /// Exits with 0 if everything is equal, 1 if something differs, and otherwise 3: not all was checked.
+    Compare(Box<CompareArgs>),
     /// Forget a disconnected replica that will not return, which clears its alert
     Forget {
         #[command(flatten)]
@@ -59,6 +74,10 @@ impl ReplicasCommand {
                     table(HEADS, &rows(&node.status))
                 })
             }
+            ReplicasCommand::Attach(attach) => attach.run(),
+            ReplicasCommand::Detach(replica) => replica.detach(),
+            ReplicasCommand::Rebuild(rebuild) => rebuild.run(),
+            ReplicasCommand::Compare(compare) => compare.run(),
             ReplicasCommand::Forget { node, server_id } => {
                 node.client()?
                     .call(&endpoints::FORGET_REPLICA.of(server_id))?;

@@ -1,6 +1,6 @@
 //! Resolves the node address, TLS mode and token that a command uses.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail};
 use clap::Args;
@@ -58,6 +58,16 @@ pub(crate) struct ClusterArgs {
 }
 
 impl ClusterArgs {
+    /// Selects the node with this configuration.
+    pub(crate) fn of_config(file: &Path) -> ClusterArgs {
+        ClusterArgs {
+            admin: None,
+            token_file: None,
+            ca: None,
+            config: Some(file.to_owned()),
+        }
+    }
+
     /// Returns the path of the local node's configuration.
     pub(crate) fn config(&self) -> PathBuf {
         self.config.clone().unwrap_or_else(local_node::place)

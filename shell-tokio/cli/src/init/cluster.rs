@@ -55,7 +55,7 @@ impl Answers {
 }
 
 /// Adds `more` to the port of an address. An invalid address is left unchanged and rejected later.
-fn plus(address: &str, more: u16) -> String {
+pub(super) fn plus(address: &str, more: u16) -> String {
     let parts = address.rsplit_once(':');
     let parts = parts.and_then(|(host, port)| Some((host, port.parse::<u16>().ok()?)));
     parts.map_or(address.to_owned(), |(host, port)| {

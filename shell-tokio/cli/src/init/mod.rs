@@ -3,6 +3,7 @@
 
 mod cluster;
 mod convert;
+mod join;
 mod legacy_config;
 mod outcome;
 mod paths;
@@ -44,6 +45,11 @@ pub(crate) struct InitArgs {
     /// Hosts of a cluster; writes one configuration file for each [default: a standalone node]
     #[arg(long, value_name = "HOST,HOST,HOST")]
     nodes: Option<String>,
+    /// Hosts of new nodes for the cluster of the node on this host, whose file --config names. A standalone
+    /// node also needs its own address in --nodes
+    #[arg(long, value_name = "HOST,HOST")]
+    #[arg(conflicts_with_all = ["source", "no_source", "data", "listen", "admin_listen", "replicas_user"])]
+    join: Option<String>,
     #[command(flatten)]
     ports: PortArgs,
     #[command(flatten)]
@@ -79,6 +85,14 @@ impl InitArgs {
     /// error is a message for the user.
     pub(crate) fn run(self) -> Result<()> {
         let owner = self.place.owner()?;
+        if let Some(hosts) = &self.join {
+            return join::run(
+                &self.place.existing()?,
+                owner.as_ref(),
+                hosts,
+                self.nodes.as_deref(),
+            );
+        }
         let file = self.place.file(owner.as_ref())?;
         let is_enough = self.source.source.is_some() && self.source.password()?.is_some();
         let questions = Questions(if is_enough { None } else { Terminal::open() });

@@ -176,7 +176,8 @@ impl Outcome {
         if !others.is_empty() {
             out += "\nCopy the other files to their hosts:\n\n";
             for node in others {
-                let _ = writeln!(out, "  {}", self.copy(node));
+                let copy = copy_command(self.owner.as_ref(), &node.host, &node.file, &self.file);
+                let _ = writeln!(out, "  {copy}");
             }
         }
         out += match nodes {
@@ -200,9 +201,12 @@ impl Outcome {
                 self.answers.data.display()
             );
         }
-        out += match std::io::stdout().is_terminal() {
-            true => "\nRun this on each replica",
-            false => "\nOn each replica, run the statements that were written to standard output",
+        out += "\nThen move each replica with `kingbus replicas attach HOST:PORT`. A new server needs a copy \
+                of the data, which `kingbus replicas rebuild HOST:PORT` makes.\n";
+        out += if std::io::stdout().is_terminal() {
+            "\nTo attach a replica by hand, run this there"
+        } else {
+            "\nTo attach a replica by hand, run the statements that were written to standard output"
         };
         if !self.made_password {
             let user = &self.answers.account.user;
@@ -218,18 +222,17 @@ impl Outcome {
         }
         out + ":\n\n"
     }
+}
 
-    /// Returns a shell command that installs a file on its machine, readable only by the right
-    /// user.
-    fn copy(&self, node: &Node) -> String {
-        let (login, mode) = match &self.owner {
-            Some(owner) => ("root@", format!("640 -g {}", owner.name)),
-            None => ("", "600".to_owned()),
-        };
-        let host = node.host.trim_matches(['[', ']']);
-        let (from, to) = (node.file.display(), self.file.display());
-        format!("ssh {login}{host} 'install -D -m {mode} /dev/stdin {to}' < {from} && rm {from}")
-    }
+/// Returns a shell command that installs a file on its machine, readable only by the right user.
+pub(super) fn copy_command(owner: Option<&Owner>, host: &str, from: &Path, to: &Path) -> String {
+    let (login, mode) = match owner {
+        Some(owner) => ("root@", format!("640 -g {}", owner.name)),
+        None => ("", "600".to_owned()),
+    };
+    let host = host.trim_matches(['[', ']']);
+    let (from, to) = (from.display(), to.display());
+    format!("ssh {login}{host} 'install -D -m {mode} /dev/stdin {to}' < {from} && rm {from}")
 }
 
 /// Returns the local address that replicas can most likely reach: the one on the route to the

@@ -15,6 +15,7 @@ use kingbus_platform::os;
 
 use super::prompts::Questions;
 use super::terminal::WRITING;
+use crate::client::local_node;
 
 /// The user, configuration file and data directory that the packages set up for the service.
 const SERVICE_USER: &str = "kingbus";
@@ -52,6 +53,15 @@ impl PathArgs {
         let file = whole(file).map_err(|error| anyhow!("--config {error:#}"))?;
         check_free(&file)?;
         Ok(file)
+    }
+
+    /// Returns the path of the configuration that this host already has.
+    pub(crate) fn existing(&self) -> Result<PathBuf> {
+        let named = self
+            .config
+            .clone()
+            .or_else(|| std::env::var_os("KINGBUS_CONFIG").map(PathBuf::from));
+        whole(&named.unwrap_or_else(local_node::place))
     }
 
     /// Returns the data directory.

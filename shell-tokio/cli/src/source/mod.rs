@@ -27,6 +27,7 @@ use super::binlog::listings;
 use super::client::node_args::NodeArgs;
 use super::client::{Client, is_unset, note};
 use super::option_files::{optional_text, secret};
+use super::servers::prepare::{PrepareArgs, SemiSyncArgs};
 use super::status::{self, text};
 use super::terminal::confirm::store_settings;
 use super::terminal::output::{Incomplete, detail, is_json, message, pretty, say};
@@ -39,6 +40,14 @@ const UNTESTED_SETTINGS: &str = "With --force, the settings are not tested. If t
 pub(crate) enum SourceCommand {
     /// Show the source and the state of replication
     Show(NodeArgs),
+    /// Prepare a running MySQL server and its replicas for kingbus. This needs no node
+    ///
+    /// It enables GTIDs without downtime, creates kingbus's account, and installs the plugins.
+    Prepare(Box<PrepareArgs>),
+    /// Make the source's commits wait until a quorum of kingbus has them on disk
+    EnableSemiSync(Box<SemiSyncArgs>),
+    /// Let the source commit without waiting for kingbus
+    DisableSemiSync(Box<SemiSyncArgs>),
     /// Configure the source, or change some of its settings
     ///
     /// With both --host and --user, omitted options other than the TLS ones return to their defaults.
@@ -164,6 +173,9 @@ impl SourceCommand {
     /// Runs the command. The error is a message for the user.
     pub(crate) fn run(self) -> Result<()> {
         match self {
+            SourceCommand::Prepare(prepare) => prepare.run(),
+            SourceCommand::EnableSemiSync(semi_sync) => semi_sync.run(true),
+            SourceCommand::DisableSemiSync(semi_sync) => semi_sync.run(false),
             SourceCommand::Test { node, source } => {
                 let client = node.client()?;
                 message(&listings::run_operation(

@@ -1,8 +1,21 @@
 //! Writes replication statements in the syntax of a MySQL version.
 
-use anyhow::{Result, anyhow};
+use anyhow::{Result, anyhow, ensure};
 use clap::Args;
+use kingbus_platform::secret::Secret;
 use kingbus_source::Release;
+
+/// The longest password that `CHANGE REPLICATION SOURCE TO` accepts.
+const PASSWORD_BYTES_MAX: usize = 32;
+
+pub(crate) fn check_password_length(password: &Secret) -> Result<()> {
+    ensure!(
+        password.reveal().len() <= PASSWORD_BYTES_MAX,
+        "MySQL cannot replicate with a password of over {PASSWORD_BYTES_MAX} bytes. Pass another account \
+         with --replication-user. `kingbus users add` creates one on the nodes."
+    );
+    Ok(())
+}
 
 /// Selects the version for which statements are printed.
 #[derive(Debug, Default, Args)]

@@ -4,7 +4,7 @@
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result};
 use clap::Args;
 use kingbus_admin_api::binlog::RestorePoint;
 use kingbus_admin_api::headers::is_loopback;
@@ -18,10 +18,8 @@ use kingbus_platform::secret::{Keys, Secret};
 
 use crate::client::node_args::NodeArgs;
 use crate::option_files::{prompt, secret};
+use crate::source::replica_sql::check_password_length;
 use crate::source::tls_args::TlsArgs;
-
-/// The longest password that `CHANGE REPLICATION SOURCE TO` accepts.
-const PASSWORD_BYTES_MAX: usize = 32;
 
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Server to restore")]
@@ -116,12 +114,7 @@ impl ChannelArgs {
         let password = password.with_context(|| format!(
             "The password of the node's account {user} is needed. Give {option}, or set {variable}."
         ))?;
-        if password.reveal().len() > PASSWORD_BYTES_MAX {
-            bail!(
-                "MySQL cannot replicate with a password of over {PASSWORD_BYTES_MAX} bytes. Create another \
-                 account with `kingbus users add`, and pass it with --replication-user."
-            );
-        }
+        check_password_length(&password)?;
         Ok(StoreAccount {
             host: host.trim_matches(['[', ']']).to_owned(),
             port,

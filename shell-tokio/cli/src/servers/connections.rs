@@ -1,0 +1,131 @@
+//! Opens blocking sessions with MySQL servers, all with one account.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+use kingbus_log::state::catalog::SourceDefinition;
+use kingbus_log::state::failover_state::Server;
+use kingbus_platform::config::new_source::NewSource;
+use kingbus_platform::os;
+use kingbus_platform::secret::{Keys, Secret};
+use kingbus_provision::Login;
+use kingbus_source::Reply;
+use kingbus_sql_client::logins::Logins;
+use kingbus_sql_client::{Options, SqlClient};
+use tokio::runtime::Runtime;
+
+#[derive(Clone)]
+pub(super) struct Connections {
+    /// Everything but the address.
+    pub(super) settings: NewSource,
+    keys: Keys,
+    runtime: Rc<Runtime>,
+}
+
+/// A session that logs out when it is dropped.
+pub(super) struct Connection {
+    client: Option<SqlClient>,
+    runtime: Rc<Runtime>,
+}
+
+impl Connections {
+    pub(super) fn new(settings: NewSource) -> Result<Connections> {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build();
+        Ok(Connections {
+            settings,
+            keys: Keys::new(&Secret::new(hex::encode(os::random::<[u8; 32]>()))),
+            runtime: Rc::new(runtime.context("cannot start the async runtime")?),
+        })
+    }
+
+    pub(super) fn login(&self) -> Login {
+        Login {
+            user: self.settings.user.clone().unwrap_or_default(),
+            password: self.settings.password.clone().unwrap_or_default(),
+        }
+    }
+
+    /// Returns the same with another account.
+    pub(super) fn as_user(&self, login: Login) -> Connections {
+        let mut other = self.clone();
+        other.settings.user = Some(login.user);
+        other.settings.password = Some(login.password);
+        other
+    }
+
+    pub(super) fn definition(&self, server: &Server) -> Result<SourceDefinition> {
+        let settings = NewSource {
+            host: Some(server.host.clone()),
+            port: Some(server.port),
+            ..self.settings.clone()
+        };
+        Ok(settings.apply(None, &self.keys)?)
+    }
+
+    /// Logs in, and executes `setup`. Each statement may take as long as `timeout`.
+    pub(super) fn open(
+        &self,
+        server: &Server,
+        timeout: Duration,
+        setup: &[impl AsRef<str>],
+    ) -> Result<Connection> {
+        let options = Options {
+            timeout,
+            ..Options::default()
+        };
+        let definition = self.definition(server)?;
+        let client = self.runtime.block_on(async {
+            let mut client =
+                SqlClient::connect(&definition, &self.keys, &Logins::default(), options).await?;
+            for statement in setup {
+                client.rows(statement.as_ref()).await?;
+            }
+            anyhow::Ok(client)
+        })?;
+        Ok(Connection {
+            client: Some(client),
+            runtime: self.runtime.clone(),
+        })
+    }
+}
+
+impl Connection {
+    pub(super) fn client(&mut self) -> &mut SqlClient {
+        self.client
+            .as_mut()
+            .expect("it is open until it is dropped")
+    }
+
+    /// Waits for a call of the client.
+    pub(super) fn run<T>(&mut self, call: impl AsyncFnOnce(&mut SqlClient) -> T) -> T {
+        self.runtime.clone().block_on(call(self.client()))
+    }
+
+    pub(super) fn query(&mut self, statement: &str) -> Result<Reply> {
+        Ok(self.run(async |client| client.query(statement).await)?)
+    }
+
+    /// Sends a command whose response the caller takes from the client's input.
+    pub(super) fn send(&mut self, payload: &[u8]) -> Result<()> {
+        Ok(self.run(async |client| client.send(payload).await)?)
+    }
+
+    pub(super) fn receive(&mut self, timeout: Duration) -> Result<()> {
+        let received =
+            self.run(async |client| tokio::time::timeout(timeout, client.receive()).await);
+        Ok(received.with_context(|| {
+            format!("the server has sent nothing for {} s", timeout.as_secs())
+        })??)
+    }
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        if let Some(client) = self.client.take() {
+            self.runtime.block_on(client.close());
+        }
+    }
+}

@@ -1,0 +1,280 @@
+//! Performs the I/O of a provisioning procedure.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, anyhow};
+use kingbus_admin_api::binlog::all_replicas;
+use kingbus_admin_api::endpoints;
+use kingbus_admin_api::headers::is_loopback;
+use kingbus_admin_api::source::{NewCandidate, NewComparison, Precheck, leaders_source};
+use kingbus_api::refusal::ErrorCode;
+use kingbus_api::states::SourceState;
+use kingbus_base::text::printable;
+use kingbus_binlog::Flavor;
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_log::state::failover_state::Server;
+use kingbus_platform::config::new_source::NewSource;
+use kingbus_provision::{Cluster, Error, Login, SESSION, Task, Tools, World};
+use kingbus_source::Reply;
+
+use super::connections::{Connection, Connections};
+use super::{dump, salvage, server};
+use crate::binlog::remote_files::RemoteFile;
+use crate::client::Client;
+use crate::status::fetch_status;
+use crate::terminal::output::detail;
+use crate::terminal::progress;
+
+/// `STOP REPLICA` waits for the transactions that are being applied, and `DROP DATABASE` for the disk.
+const STATEMENT_TIMEOUT: Duration = Duration::from_secs(3_600);
+
+/// TCP keepalive detects a server that dies during a long statement.
+const LONG_TIMEOUT: Duration = Duration::from_secs(30 * 86_400);
+
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
+
+pub(super) struct ProvisionWorld {
+    pub(super) connections: Connections,
+    /// `source prepare` works without a node.
+    client: Option<Client>,
+    sessions: BTreeMap<Server, Connection>,
+    /// The account with which kingbus logs in to a new candidate.
+    pub(super) candidate_login: Option<Login>,
+    /// The files with errant transactions that it has written.
+    pub(super) saved: Vec<PathBuf>,
+}
+
+impl ProvisionWorld {
+    pub(super) fn new(connections: Connections, client: Option<Client>) -> ProvisionWorld {
+        ProvisionWorld {
+            connections,
+            client,
+            sessions: BTreeMap::new(),
+            candidate_login: None,
+            saved: Vec::new(),
+        }
+    }
+
+    fn client(&self) -> Result<&Client> {
+        self.client
+            .as_ref()
+            .context("this command has no node to ask")
+    }
+
+    fn session(&mut self, server: &Server) -> Result<&mut Connection> {
+        Ok(match self.sessions.entry(server.clone()) {
+            Entry::Occupied(session) => session.into_mut(),
+            Entry::Vacant(free) => free.insert(self.connections.open(
+                server,
+                STATEMENT_TIMEOUT,
+                &[SESSION],
+            )?),
+        })
+    }
+
+    fn read_cluster(&mut self) -> Result<Cluster> {
+        let client = self.client()?.clone();
+        let status = fetch_status(&client)?.status;
+        let source = leaders_source(&status);
+        let failover = client.call(&endpoints::CANDIDATES)?.parse()?;
+        let settings = client.call(&endpoints::REPLICA_SETTINGS)?.parse()?;
+        let address = source_address(source.host.as_ref(), source.port)?;
+        let mut nodes = Vec::new();
+        for node in &settings.nodes {
+            let mut node = server(node)?;
+            if node
+                .host
+                .trim_matches(['[', ']'])
+                .parse()
+                .is_ok_and(|ip: IpAddr| ip.is_unspecified())
+            {
+                node.host = self.own_host(&client, &address)?;
+            }
+            nodes.push(node);
+        }
+        Ok(Cluster {
+            source: address,
+            is_changing_source: failover.operation.is_some() || failover.switching_to.is_some(),
+            acknowledges: source.state == SourceState::Streaming && source.semi_sync,
+            stored: status.executed.clone(),
+            purged: status.purged.clone(),
+            server_id: settings.server_id,
+            server_uuid: settings
+                .server_uuid
+                .parse()
+                .map_err(|error| anyhow!("server_uuid: {error}"))?,
+            nodes,
+            node_count: status.members.len(),
+            candidates: failover.candidates,
+        })
+    }
+
+    /// Returns the address under which MySQL servers most likely reach a standalone node.
+    fn own_host(&mut self, client: &Client, source: &Server) -> Result<String> {
+        if is_loopback(client.address()) {
+            return Ok(self.session(source)?.client().local.to_string());
+        }
+        Ok(server(client.address())?.host)
+    }
+
+    fn run_long(&mut self, server: &Server, statement: &str, query: &str) -> Result<Reply> {
+        let mut worker = self.connections.open(server, LONG_TIMEOUT, &[SESSION])?;
+        let observer = self.session(server)?.client();
+        let reporting = async {
+            loop {
+                tokio::time::sleep(PROGRESS_INTERVAL).await;
+                if let Ok(rows) = observer.rows(query).await {
+                    progress::show(&rows.concat().join(" "));
+                }
+            }
+        };
+        let reply = worker.run(async |client| {
+            tokio::select! {
+                reply = client.query(statement) => reply,
+                never = reporting => never,
+            }
+        });
+        // It may have been interrupted in the middle of a response.
+        self.sessions.remove(server);
+        Ok(reply?)
+    }
+
+    fn run_task(&mut self, server: &Server, task: &Task) -> Result<()> {
+        let client = self.client()?;
+        let request = match task {
+            Task::Maintenance(true) => endpoints::START_MAINTENANCE.of(server),
+            Task::Maintenance(false) => endpoints::END_MAINTENANCE.of(server),
+            Task::AddCandidate => {
+                let login = self
+                    .candidate_login
+                    .clone()
+                    .context("it is no longer a candidate")?;
+                let candidate = NewCandidate {
+                    server: NewSource {
+                        host: Some(server.host.clone()),
+                        port: Some(server.port),
+                        user: Some(login.user),
+                        password: Some(login.password),
+                        ..NewSource::default()
+                    },
+                    priority: None,
+                };
+                let precheck = Precheck {
+                    force: false,
+                    strict: true,
+                };
+                endpoints::ADD_CANDIDATE.query(&precheck).body(&candidate)
+            }
+            Task::ForgetDifferences => {
+                endpoints::RECORD_COMPARISON
+                    .of(server)
+                    .body(&NewComparison {
+                        complete: true,
+                        ..NewComparison::default()
+                    })
+            }
+            Task::ForgetReplica(id) => return forget_replica(client, *id),
+            Task::Save(errant) => {
+                self.saved
+                    .push(salvage::save(&self.connections, server, errant)?);
+                return Ok(());
+            }
+            Task::TryTools(load) => return dump::try_tools(&self.connections, server, load),
+            Task::Load(load) => return dump::load(&self.connections, server, load),
+        };
+        client.call(&request)?;
+        Ok(())
+    }
+}
+
+impl World for ProvisionWorld {
+    fn query(&mut self, server: &Server, statement: &str) -> Result<Reply, Error> {
+        let reply = self
+            .session(server)
+            .and_then(|session| session.query(statement));
+        if reply.is_err() {
+            self.sessions.remove(server);
+        }
+        reply.map_err(io)
+    }
+
+    fn query_long(
+        &mut self,
+        server: &Server,
+        statement: &str,
+        progress: &str,
+    ) -> Result<Reply, Error> {
+        self.run_long(server, statement, progress).map_err(io)
+    }
+
+    fn cluster(&mut self) -> Result<Cluster, Error> {
+        self.read_cluster().map_err(io)
+    }
+
+    fn archived(&mut self) -> Result<GtidSet, Error> {
+        let older = |client: &Client| RemoteFile::older(client, &RemoteFile::own(client)?);
+        let mut archived = GtidSet::new();
+        for file in self.client().and_then(older).map_err(io)? {
+            archived.union(&file.gtids);
+        }
+        Ok(archived)
+    }
+
+    fn tools(&mut self, flavor: Flavor) -> Result<Tools, Error> {
+        dump::find_tools(flavor).map_err(io)
+    }
+
+    fn perform(&mut self, server: &Server, task: &Task) -> Result<(), Error> {
+        self.run_task(server, task).map_err(io)
+    }
+
+    fn sleep(&mut self, ms: u64) {
+        std::thread::sleep(Duration::from_millis(ms));
+    }
+
+    fn announce(&mut self, step: &str) {
+        progress::show("");
+        // A closed pipe must not stop a procedure halfway.
+        let _ = detail(&format!("{}\n", printable(step)));
+    }
+
+    fn progress(&mut self, text: &str) {
+        progress::show(text);
+    }
+}
+
+pub(super) fn source_address(host: Option<&String>, port: Option<u16>) -> Result<Server> {
+    let (host, port) = host
+        .cloned()
+        .zip(port)
+        .context("No source is configured. Run `kingbus source set`.")?;
+    Ok(Server { host, port })
+}
+
+/// A node notices the disconnect only after a moment, and refuses to forget a connected replica.
+fn forget_replica(client: &Client, server_id: u32) -> Result<()> {
+    const ATTEMPTS: u32 = 20;
+    for _ in 0..ATTEMPTS {
+        let status = fetch_status(client)?.status;
+        let connected = all_replicas(&status);
+        if connected
+            .iter()
+            .all(|replica| replica.report.server_id != server_id)
+        {
+            break;
+        }
+        std::thread::sleep(Duration::from_millis(500));
+    }
+    match client.call(&endpoints::FORGET_REPLICA.of(server_id)) {
+        Err(error) if error.code() != ErrorCode::NotFound => Err(error.into()),
+        Ok(_) | Err(_) => Ok(()),
+    }
+}
+
+fn io(error: anyhow::Error) -> Error {
+    Error::Io(format!("{error:#}"))
+}

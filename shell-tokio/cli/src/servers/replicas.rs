@@ -1,0 +1,276 @@
+//! Implements `kingbus replicas attach`, `detach` and `rebuild`.
+
+use std::path::PathBuf;
+
+use anyhow::{Context as _, Result, ensure};
+use clap::{Args, ValueEnum};
+use kingbus_admin_api::endpoints;
+use kingbus_api::streams::{DEFAULT, login_name};
+use kingbus_log::state::failover_state::Server;
+use kingbus_platform::config::user_input;
+use kingbus_platform::secret::Secret;
+use kingbus_provision::{
+    Attach, ChannelSettings, Detach, Login, Method, Procedure, Rebuild, candidate_address,
+};
+use serde_json::json;
+
+use super::compare::{self, LimitArgs};
+use super::login_args::LoginArgs;
+use super::provision_world::ProvisionWorld;
+use super::{run, server};
+use crate::client::Client;
+use crate::client::node_args::NodeArgs;
+use crate::option_files::{optional_text, prompt, secret};
+use crate::source::replica_sql::check_password_length;
+use crate::terminal::confirm::ConfirmArgs;
+use crate::terminal::output::{detail, message};
+
+const NODE_PORT: u16 = 3307;
+
+/// The options of every command that changes a replica.
+#[derive(Debug, Args)]
+pub(crate) struct ReplicaArgs {
+    /// The MySQL server
+    #[arg(value_name = "HOST[:PORT]", value_parser = server)]
+    server: Server,
+    /// The account with which it replicates [default: replicas.user; for `detach`, kingbus's on the source]
+    #[arg(long, value_name = "NAME")]
+    replication_user: Option<String>,
+    /// File with that account's password [default: KINGBUS_REPLICAS_PASSWORD, or for `detach`
+    /// KINGBUS_SOURCE_PASSWORD; else the local configuration's, or a prompt]
+    #[arg(long, value_name = "FILE")]
+    replication_password_file: Option<PathBuf>,
+    /// Path of a CA certificate on the server's own host, with which it verifies its new source
+    #[arg(long, value_name = "PATH")]
+    replication_ca: Option<String>,
+    #[command(flatten)]
+    confirm: ConfirmArgs,
+    #[command(flatten)]
+    login: LoginArgs,
+    #[command(flatten)]
+    node: NodeArgs,
+}
+
+#[derive(Debug, Args)]
+struct PlacementArgs {
+    /// Also make it a failover candidate. kingbus logs in to it as it does to the source, with the password
+    /// in KINGBUS_SOURCE_PASSWORD or the local configuration
+    #[arg(long)]
+    candidate: bool,
+    /// A node's MySQL port or a proxy, as the server reaches it. Can be repeated [default: all nodes]
+    #[arg(long = "node", value_name = "HOST[:PORT]", value_parser = node_address)]
+    nodes: Vec<Server>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct AttachArgs {
+    #[command(flatten)]
+    placement: PlacementArgs,
+    /// Attach it although it has errant GTIDs, or is a MariaDB replica of an unknown address
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    replica: ReplicaArgs,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct RebuildArgs {
+    #[command(flatten)]
+    placement: PlacementArgs,
+    /// The server to copy [default: a healthy candidate, or else the source]
+    #[arg(long, value_name = "HOST[:PORT]", value_parser = server)]
+    donor: Option<Server>,
+    /// How to copy it [default: clone, where that is possible and copies every table]
+    #[arg(long)]
+    method: Option<MethodArg>,
+    /// A database that may be erased although the source does not have it. Can be repeated
+    #[arg(long = "erase-database", value_name = "NAME")]
+    erased: Vec<String>,
+    #[command(flatten)]
+    limits: LimitArgs,
+    #[command(flatten)]
+    replica: ReplicaArgs,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum MethodArg {
+    Clone,
+    Dump,
+}
+
+fn node_address(text: &str) -> Result<Server> {
+    let (host, port) = user_input::host(text)?;
+    let port = port.unwrap_or(NODE_PORT);
+    Ok(Server { host, port })
+}
+
+impl AttachArgs {
+    pub(crate) fn run(self) -> Result<()> {
+        let replica = &self.replica;
+        let client = replica.node.client()?;
+        let mut world = ProvisionWorld::new(replica.login.connections()?, Some(client.clone()));
+        let attach = Attach {
+            is_forced: self.force,
+            ..replica.attachment(&client, &mut world, self.placement)?
+        };
+        if !run(&Procedure::Attach(attach), &mut world, &replica.confirm)? {
+            return Ok(());
+        }
+        message(&format!(
+            "{0} replicates from kingbus. To check its rows, run `kingbus replicas compare {0}`.",
+            replica.server
+        ))
+    }
+}
+
+impl RebuildArgs {
+    pub(crate) fn run(self) -> Result<()> {
+        let replica = &self.replica;
+        let comparison = self.limits.comparison(String::new())?;
+        let client = replica.node.client()?;
+        let mut world = ProvisionWorld::new(replica.login.connections()?, Some(client.clone()));
+        let rebuild = Rebuild {
+            attach: replica.attachment(&client, &mut world, self.placement)?,
+            donor: self.donor,
+            method: self.method.map(|method| match method {
+                MethodArg::Clone => Method::Clone,
+                MethodArg::Dump => Method::Dump,
+            }),
+            erased: self.erased,
+            login: world.connections.login(),
+        };
+        if !run(&Procedure::Rebuild(rebuild), &mut world, &replica.confirm)? {
+            return Ok(());
+        }
+        let server = &replica.server;
+        detail(&format!(
+            "{server} is rebuilt, and replicates. Comparing its rows.\n"
+        ))?;
+        let fields = json!({ "errant_files": world.saved });
+        compare::run(&comparison, server, &mut world, &client, fields)
+    }
+}
+
+impl ReplicaArgs {
+    pub(crate) fn detach(self) -> Result<()> {
+        let client = self.node.client()?;
+        let mut world = ProvisionWorld::new(self.login.connections()?, Some(client.clone()));
+        let login = self.source_login(
+            &client,
+            self.replication_user.clone(),
+            self.replication_password()?,
+        )?;
+        let detach = Detach {
+            server: self.server.clone(),
+            channel: self.channel(login)?,
+        };
+        if !run(&Procedure::Detach(detach), &mut world, &self.confirm)? {
+            return Ok(());
+        }
+        message(&format!("{} replicates from the source.", self.server))
+    }
+
+    fn attachment(
+        &self,
+        client: &Client,
+        world: &mut ProvisionWorld,
+        placement: PlacementArgs,
+    ) -> Result<Attach> {
+        let stream = self.node.stream.other().unwrap_or(DEFAULT);
+        let settings = client.call(&endpoints::REPLICA_SETTINGS)?.parse()?;
+        let user = login_name(
+            self.replication_user.as_ref().unwrap_or(&settings.user),
+            stream,
+        );
+        let configured = self
+            .node
+            .cluster
+            .local_config()
+            .map(|config| config.replicas);
+        let configured = configured.filter(|replicas| login_name(&replicas.user, stream) == user);
+        let configured = configured.map(|replicas| replicas.password);
+        let login = login(
+            user,
+            self.replication_password()?,
+            "KINGBUS_REPLICAS_PASSWORD",
+            configured,
+        )?;
+        // A node never sends the password that it has stored to another server.
+        if placement.candidate && candidate_address(world, &self.server)?.is_none() {
+            world.candidate_login = Some(self.source_login(client, None, None)?);
+        }
+        Ok(Attach {
+            server: self.server.clone(),
+            channel: ChannelSettings {
+                compression: settings.compression_algorithms,
+                ..self.channel(login)?
+            },
+            nodes: placement.nodes,
+            as_candidate: placement.candidate,
+            is_forced: false,
+        })
+    }
+
+    /// Returns an account on the source, which by default is kingbus's own.
+    fn source_login(
+        &self,
+        client: &Client,
+        user: Option<String>,
+        given: Option<Secret>,
+    ) -> Result<Login> {
+        let user = user.unwrap_or(client.call(&endpoints::SOURCE_SETTINGS)?.parse()?.user);
+        let configured = self
+            .node
+            .cluster
+            .local_config()
+            .and_then(|config| config.source);
+        let configured =
+            configured.filter(|source| source.user == user && self.node.stream.other().is_none());
+        login(
+            user,
+            given,
+            "KINGBUS_SOURCE_PASSWORD",
+            configured.map(|source| source.password),
+        )
+    }
+
+    fn replication_password(&self) -> Result<Option<Secret>> {
+        let text = optional_text(
+            &self.replication_password_file,
+            "--replication-password-file",
+        )?;
+        Ok(text.map(|text| Secret::new(user_input::secret(&text))))
+    }
+
+    fn channel(&self, login: Login) -> Result<ChannelSettings> {
+        check_password_length(&Secret::new(&*login.password))?;
+        let ca = self.replication_ca.clone();
+        ensure!(
+            ca.as_ref().is_none_or(|path| !path.is_empty()),
+            "--replication-ca is empty"
+        );
+        Ok(ChannelSettings {
+            login,
+            ca,
+            compression: None,
+        })
+    }
+}
+
+/// Takes the first of these passwords that exists, or asks.
+fn login(
+    user: String,
+    given: Option<Secret>,
+    variable: &str,
+    configured: Option<Secret>,
+) -> Result<Login> {
+    let password = match given.or(secret(None, "", variable)?).or(configured) {
+        Some(password) => Some(password),
+        None => prompt(&format!("Password of the account {user}"))?,
+    };
+    let password = password.with_context(|| {
+        format!("The password of the account {user} is needed. Set {variable}.")
+    })?;
+    let password = password.reveal().to_owned();
+    Ok(Login { user, password })
+}
