@@ -11,6 +11,7 @@ mod mariadb;
 mod procedures;
 mod repair;
 mod restore;
+mod servers;
 mod serving;
 mod sinks;
 mod snapshot;

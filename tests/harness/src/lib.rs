@@ -30,6 +30,7 @@ pub mod kingbus;
 pub mod load;
 pub mod matrix;
 pub mod mysqld;
+pub mod operator;
 pub mod ports;
 pub mod process;
 pub mod proxy;

@@ -130,14 +130,27 @@ impl Process {
         threads.flatten().filter_map(read).collect()
     }
 
+    /// Waits until it ends. Also returns its peak resident set size in bytes, as last seen.
+    pub fn finish(&mut self) -> (ExitStatus, u64) {
+        let mut peak_kib = 0;
+        loop {
+            peak_kib = self.try_proc_value("status", "VmHWM:").unwrap_or(peak_kib);
+            if let Some(status) = self.ended() {
+                return (status, peak_kib * 1024);
+            }
+            std::thread::sleep(Duration::from_millis(10));
+        }
+    }
+
     fn proc_value(&self, file: &str, key: &str) -> u64 {
-        let path = format!("/proc/{}/{file}", self.child.id());
-        let text = fs::read_to_string(&path).unwrap_or_else(|e| panic!("cannot read {path}: {e}"));
-        text.lines()
-            .find_map(|line| line.strip_prefix(key))
-            .and_then(|rest| rest.split_whitespace().next())
-            .and_then(|number| number.parse().ok())
-            .unwrap_or_else(|| panic!("no {key} in {path}"))
+        let value = self.try_proc_value(file, key);
+        value.unwrap_or_else(|| panic!("{}: no {key} in /proc/{}/{file}", self.name, self.id()))
+    }
+
+    fn try_proc_value(&self, file: &str, key: &str) -> Option<u64> {
+        let text = fs::read_to_string(format!("/proc/{}/{file}", self.id())).ok()?;
+        let rest = text.lines().find_map(|line| line.strip_prefix(key))?;
+        rest.split_whitespace().next()?.parse().ok()
     }
 }
 

@@ -174,6 +174,17 @@ impl Server {
         self.wait_ready();
     }
 
+    /// Starts the server again if it has shut down by itself.
+    pub fn resume_if_ended(&mut self) {
+        if self
+            .process
+            .take_if(|process| process.ended().is_some())
+            .is_some()
+        {
+            self.resume();
+        }
+    }
+
     /// Replaces the data of a stopped server with that of a new one, as the loss of its volume does.
     pub fn wipe(&self) {
         let data = self.directory.join("data");

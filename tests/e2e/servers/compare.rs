@@ -1,0 +1,80 @@
+//! Tests what `replicas compare` reports, and what the cluster does with that.
+
+use std::time::{Duration, Instant};
+
+use kingbus_harness::check::wait_same_executed;
+use kingbus_harness::mysqld::Version;
+
+use super::{pair, tamper};
+
+#[test]
+fn difference_is_named_and_raises_an_alert_until_it_is_gone() {
+    let (set, operator) = pair("compare", Version::V8_4);
+    let (source, replica) = (&set.servers[0], &set.servers[1]);
+    let compare = |more: &str| {
+        operator.run(&format!(
+            "replicas compare localhost:{} {more}",
+            replica.port()
+        ))
+    };
+    source.run(&[
+        "CREATE TABLE shop.gone (id INT)",
+        "CREATE TABLE shop.wider (a CHAR(3))",
+    ]);
+    compare("").expect(0, "matches the source");
+
+    let changes = [
+        [
+            "UPDATE shop.items SET name = 'Tea' WHERE id = 1",
+            "UPDATE shop.items SET name = 'tea' WHERE id = 1",
+        ],
+        [
+            "UPDATE shop.items SET id = 4 WHERE id = 2",
+            "UPDATE shop.items SET id = 2 WHERE id = 4",
+        ],
+        [
+            "RENAME TABLE shop.gone TO shop.extra",
+            "RENAME TABLE shop.extra TO shop.gone",
+        ],
+        [
+            "ALTER TABLE shop.wider MODIFY a CHAR(4)",
+            "ALTER TABLE shop.wider MODIFY a CHAR(3)",
+        ],
+    ];
+    tamper(replica, &changes.map(|[change, _]| change));
+    let expected = "shop.extra: the source has no such table\n\
+        shop.gone: the table is missing\n\
+        shop.items: 3 rows differ\n  id=1: different name\n  id=2: missing\n  id=4: not on the source\n\
+        shop.wider: the source has `a` char(3)";
+    compare("").expect(1, expected);
+    set.wait_alert("candidate-differs", "shop.items");
+    set.wait_check(1, "warnings", "rows_differ");
+
+    tamper(replica, &changes.map(|[_, repair]| repair));
+    compare("--tables shop.items").expect(0, "1 table(s), 3 row(s)");
+    set.wait_status("the other tables still count", |status| {
+        let text = status["findings"].to_string();
+        (text.contains("shop.gone") && !text.contains("shop.items")).then_some(())
+    });
+    compare("").expect(0, "");
+    set.wait_cleared(&["candidate-differs"]);
+
+    compare("--tables shop.itmes").expect(3, "matches no table");
+    operator
+        .run(&format!("replicas compare {}", set.address(0)))
+        .expect(3, "is the source");
+    source.run(&["CREATE USER clerk", "GRANT SELECT ON shop.items TO clerk"]);
+    wait_same_executed(source, replica);
+    compare("--user clerk").expect(3, "may not read");
+    compare("--user clerk --tables shop.items").expect(0, "");
+
+    let started = Instant::now();
+    compare("--tables shop.items --rate 2").expect(0, "3 row(s)");
+    assert!(started.elapsed() > Duration::from_secs(1));
+
+    source.run(&["CREATE TABLE shop.locking (a INT) ENGINE = MyISAM"]);
+    compare("").expect(3, "shop.locking: not checked");
+    replica.run(&["STOP REPLICA SQL_THREAD"]);
+    source.run(&["DROP TABLE shop.locking"]);
+    compare("--timeout 1s").expect(3, "has applied nothing");
+}
