@@ -22,6 +22,7 @@ mod limits;
 mod memory;
 mod monitoring;
 mod results;
+mod row_comparison;
 mod schema;
 mod scrub;
 mod simulator;
@@ -66,7 +67,7 @@ struct Arguments {
     /// turn-latency-tls, watched, commits, huge, tib, changes, archive (or archive-transfer, archive-cost,
     /// archive-restore), scrub (or scrub-writes, scrub-small, scrub-large), failover, succession,
     /// cdc (or cdc-snapshot, cdc-tables, cdc-sink, cdc-undo, cdc-apply, cdc-history, cdc-schema),
-    /// switchover, streams (or streams-many, streams-backlogs, streams-threads),
+    /// switchover, compare, streams (or streams-many, streams-backlogs, streams-threads),
     /// simulator or hour, which runs only when it is named;
     /// with --against turn, or of it turn-latency, turn-drain, turn-fanout (each -small or -large), and
     /// for programs that encrypt turn-fanout-tls (turn-fanout-tls-small, turn-fanout-tls-large).
@@ -97,7 +98,7 @@ struct Arguments {
 }
 
 /// The benchmark parts, in execution order.
-const PARTS: [&str; 46] = [
+const PARTS: [&str; 47] = [
     "limits",
     "small",
     "large",
@@ -132,6 +133,7 @@ const PARTS: [&str; 46] = [
     "failover",
     "succession",
     "switchover",
+    "compare",
     "streams-many",
     "streams-backlogs",
     "streams-threads",
@@ -291,6 +293,7 @@ fn run(part: &str, arguments: &Arguments, figures: &mut Results) {
         "failover" => failover::failover(arguments, figures),
         "succession" => source_changes::failover(arguments, figures),
         "switchover" => source_changes::switchover(arguments, figures),
+        "compare" => row_comparison::run(arguments, figures),
         "streams-many" => streams::many(arguments, figures),
         "streams-backlogs" => streams::backlogs(arguments, figures),
         "streams-threads" => streams::threads(arguments, figures),

@@ -1,5 +1,5 @@
 //! Runs a one-minute demo with real servers: the leader is killed, a mistake is undone, and the source
-//! fails over.
+//! fails over and is rebuilt.
 
 #![allow(clippy::print_stdout, reason = "the demo prints to the terminal")]
 
@@ -13,6 +13,7 @@ use kingbus_harness::check::{
 use kingbus_harness::failover::attach_replica;
 use kingbus_harness::load::{self, Id, Load};
 use kingbus_harness::mysqld::Server;
+use kingbus_harness::operator::Operator;
 use kingbus_harness::replica_set::{Layout, ReplicaSet, is_steady};
 use kingbus_harness::wait;
 
@@ -71,6 +72,7 @@ fn main() {
     kill_leader(&story, &mut set);
     undo_mistake(&story, &set);
     kill_source(&story, &mut set);
+    rebuild_old_source(&story, &mut set);
     drop(set);
     story.tell("Done. All servers and nodes are stopped, and their data is removed.");
 }
@@ -196,6 +198,33 @@ fn kill_source(story: &Story, set: &mut ReplicaSet) {
         CANDIDATE
     };
     compare(story, &committed, source, &set.servers[other]);
+}
+
+fn rebuild_old_source(story: &Story, set: &mut ReplicaSet) {
+    story.tell(
+        "4. The old source is back, perhaps with commits that nobody was told of. Rebuilding it.",
+    );
+    set.servers[SOURCE].resume();
+    let operator = Operator::of(
+        &set.scratch,
+        &set.cluster.nodes[0],
+        set.servers[SOURCE].version(),
+    );
+    let command = format!("replicas rebuild {} --candidate --yes", set.address(SOURCE));
+    story.detail(&format!("$ kingbus {command}"));
+    let outcome = operator
+        .run_supervising(&command, &mut set.servers[SOURCE])
+        .expect(0, "");
+    // The steps are shown twice: as a plan, and as they run.
+    for line in outcome
+        .output
+        .lines()
+        .filter(|line| !line.starts_with([' ', 'O']))
+    {
+        story.detail(&format!("  {line}"));
+    }
+    set.wait_ready(SOURCE);
+    story.run(set, "candidates");
 }
 
 /// Starts four clients, numbered from `first`, and waits for their first rows.
