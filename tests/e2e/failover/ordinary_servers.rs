@@ -260,7 +260,7 @@ fn haproxy_keeps_connections_for_its_checks_and_ends_an_old_process() {
         .map(|limit| limit.parse().expect("a number"))
         .collect();
     assert!(
-        matches!(limits[..], [global, writer] if global >= writer + 100),
+        matches!(limits[..], [global, writer, reads] if global >= writer + reads + 100),
         "{limits:?}"
     );
     assert_eq!(values("hard-stop-after ").count(), 1);
