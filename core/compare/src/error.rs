@@ -19,6 +19,11 @@ pub enum Error {
     },
     #[error("its definition keeps changing")]
     Outdated,
+    #[error(
+        "the source kept logging writes in statement format, which can hide a difference. Set \
+         binlog_format = ROW, or wait until the tool that sends them has finished"
+    )]
+    Statements,
     /// Why one table cannot be read.
     #[error("{0}")]
     Unreadable(String),
@@ -59,7 +64,7 @@ pub(crate) enum Scope {
 impl Error {
     pub(crate) fn scope(&self) -> Scope {
         match self {
-            Error::Outdated => Scope::Attempt,
+            Error::Outdated | Error::Statements => Scope::Attempt,
             Error::Server { code, .. } if NO_TABLE.contains(code) || OUTDATED.contains(code) => {
                 Scope::Attempt
             }

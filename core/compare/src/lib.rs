@@ -6,8 +6,9 @@
 //!                  └── unexplained, but not proven ── replay the binlog between those reads
 //! ```
 //!
-//! A row is equal if the replica has any version that the source had meanwhile. It differs only if nothing
-//! in the binlog can have changed it, in two rounds. Everything else is retried, or reported as not checked.
+//! A row is equal if the replica has any version that the source had meanwhile, and no write was logged as a
+//! statement. It differs only if nothing in the binlog can have changed it, in two rounds. Everything else is
+//! retried, or reported as not checked.
 
 #![forbid(unsafe_code)]
 
@@ -32,6 +33,7 @@ pub use self::error::Error;
 use self::listing::Listing;
 pub use self::report::{Difference, Mismatch, Report, RowDifference, TableResult, Verdict};
 use self::servers::Servers;
+use self::table::Tables;
 pub use self::world::{Side, World, session};
 
 /// DDL can rename a table that has not been compared yet. The tables are listed again at most this often.
@@ -52,7 +54,7 @@ impl Comparison {
     pub fn run(&self, world: &mut dyn World) -> Result<Report, Error> {
         let mut servers = Servers::open(world, self)?;
         let listing = Listing::new(&mut servers, &self.tables)?;
-        servers.await_replica()?;
+        servers.synchronize()?;
         let names = listing.names(&mut servers)?;
         listing.check_spelling(&names)?;
         let mut report = Report {
@@ -69,10 +71,11 @@ fn compare_all(
     listing: &Listing,
     report: &mut Report,
 ) -> Result<(), Error> {
+    let mut tables = Tables::default();
     let mut compared = BTreeSet::new();
     for pass in 1..=LISTINGS_MAX {
         while let Some(name) = report.remaining.first().cloned() {
-            if let Some(result) = table::compare(servers, &name)? {
+            if let Some(result) = tables.compare(servers, &name)? {
                 report.tables.push(result);
                 compared.insert(name.clone());
             }

@@ -4,6 +4,7 @@ use kingbus_binlog::gtid::{Gtid, GtidSet, Uuid};
 use kingbus_cdc::snapshot::Rows;
 use kingbus_cdc::snapshot::reader::{Query, parse_owned};
 use kingbus_source::{Release, Reply};
+use serde::Deserialize;
 
 use crate::Comparison;
 use crate::error::Error;
@@ -22,6 +23,10 @@ pub(crate) struct Servers<'a> {
     mariadb: Option<Uuid>,
     /// When the rows read so far are within the rate limit.
     due_us: u64,
+    /// What both servers are known to show.
+    shown: GtidSet,
+    /// A later state of the source, which replaces `shown` once the replica has reached it.
+    awaited: GtidSet,
 }
 
 /// Three reads of the same thing. The replica's state is one that the source had between its two.
@@ -55,6 +60,8 @@ impl<'a> Servers<'a> {
             timeout_ms: comparison.timeout_ms,
             mariadb: None,
             due_us: 0,
+            shown: GtidSet::default(),
+            awaited: GtidSet::default(),
         };
         let is_mariadb = servers.is_mariadb(Side::Source)?;
         if servers.is_mariadb(Side::Replica)? != is_mariadb {
@@ -124,6 +131,43 @@ impl<'a> Servers<'a> {
         })
     }
 
+    /// Reads both servers in any order. It does not wait for the replica, so the bracket can start early.
+    pub(crate) fn bracketed<T>(
+        &mut self,
+        read: impl FnOnce(&mut Self) -> Result<T, Error>,
+    ) -> Result<(T, Bracket), Error> {
+        let now = self.await_source()?;
+        let applied = self.applied()?;
+        if self.has_reached(&applied, &now) {
+            self.awaited = now.clone();
+        }
+        if self.has_reached(&applied, &self.awaited) {
+            self.shown = std::mem::replace(&mut self.awaited, now);
+        }
+        let low = self.shown.clone();
+        let result = read(self)?;
+        let high = self.logged()?;
+        Ok((result, Bracket { low, high }))
+    }
+
+    /// Whether a line within a bracket has this `op`, or cannot be read.
+    pub(crate) fn has_op(
+        &mut self,
+        bracket: &Bracket,
+        tables: &str,
+        op: &str,
+    ) -> Result<bool, Error> {
+        #[derive(Deserialize)]
+        struct Line {
+            op: String,
+        }
+        let mut is_found = false;
+        self.changes(bracket, tables, &mut |line| {
+            is_found |= !serde_json::from_slice(line).is_ok_and(|line: Line| line.op != op);
+        })?;
+        Ok(is_found)
+    }
+
     /// Passes on at least the changes within a bracket. Fails if the source has been replaced meanwhile.
     pub(crate) fn changes(
         &mut self,
@@ -143,8 +187,17 @@ impl<'a> Servers<'a> {
         self.world.changes(low, tables, line)
     }
 
+    /// Waits until both servers show all that the source has logged now.
+    pub(crate) fn synchronize(&mut self) -> Result<(), Error> {
+        let now = self.await_source()?;
+        self.await_replica()?;
+        self.awaited = now.clone();
+        self.shown = now;
+        Ok(())
+    }
+
     /// Waits until the replica shows all that the source shows now.
-    pub(crate) fn await_replica(&mut self) -> Result<(), Error> {
+    fn await_replica(&mut self) -> Result<(), Error> {
         let wanted = self.logged()?;
         let mut retry = self.retry();
         let mut applied = self.applied()?;

@@ -1,7 +1,6 @@
 //! Compares one table, and starts over if DDL or a lost connection interferes.
 
 use kingbus_schema::{Name, exact_pattern};
-use serde::Deserialize;
 
 use crate::definition::{Definition, difference};
 use crate::error::{Error, Scope};
@@ -14,6 +13,12 @@ use crate::world::Side;
 /// A table gets this many attempts, even if each takes longer than the timeout.
 const ATTEMPTS_MIN: u32 = 3;
 
+/// Once statements have spoiled this many attempts in a row, each table gets only one.
+const SPOILED_ATTEMPTS_MAX: u32 = 200;
+
+/// Selects no rows. The lines of statements pass every filter.
+const NO_TABLES: &str = "information_schema.none";
+
 /// What the two servers' definitions of a table allow.
 enum Definitions {
     Dropped,
@@ -21,51 +26,88 @@ enum Definitions {
     Equal(Box<[Definition; 2]>),
 }
 
-/// Returns `None` if the table has been dropped, and an error if no other table can be compared either.
-pub(crate) fn compare(
-    servers: &mut Servers<'_>,
-    name: &Name,
-) -> Result<Option<TableResult>, Error> {
-    let mut retry = servers.retry();
-    let mut attempts = 0;
-    let error = loop {
-        attempts += 1;
-        let error = match attempt(servers, name) {
-            Ok(result) => return Ok(result),
-            Err(error) => error,
-        };
-        let is_transient = matches!(error.scope(), Scope::Attempt | Scope::Connection);
-        if !(is_transient && (retry.pause(servers) || attempts < ATTEMPTS_MIN)) {
-            break error;
-        }
-    };
-    match error.scope() {
-        Scope::Attempt | Scope::Table => Ok(Some(TableResult {
-            name: name.clone(),
-            rows: 0,
-            verdict: Verdict::NotChecked(error.to_string()),
-        })),
-        Scope::Connection | Scope::Comparison => Err(error),
-    }
+/// Compares tables one after another.
+#[derive(Default)]
+pub(crate) struct Tables {
+    /// How many attempts in a row have met a statement-format write.
+    spoiled_attempts: u32,
 }
 
-fn attempt(servers: &mut Servers<'_>, name: &Name) -> Result<Option<TableResult>, Error> {
-    match definitions(servers, name)? {
-        Definitions::Dropped => Ok(None),
-        Definitions::Different(difference) => Ok(Some(TableResult {
-            name: name.clone(),
-            rows: 0,
-            verdict: Verdict::Different(difference),
-        })),
-        Definitions::Equal(definitions) => {
-            let result = compare_rows(servers, &definitions)?;
-            // A new collation of the key could have made the chunks skip rows.
-            let now = Definition::read(servers, Side::Source, name)?;
-            match difference(Some(&definitions[0]), now.as_ref()) {
-                Some(_) => Err(Error::Outdated),
-                None => Ok(Some(result)),
+impl Tables {
+    /// Returns `None` if the table has been dropped, and an error if no other table can be compared either.
+    pub(crate) fn compare(
+        &mut self,
+        servers: &mut Servers<'_>,
+        name: &Name,
+    ) -> Result<Option<TableResult>, Error> {
+        let mut retry = servers.retry();
+        let mut attempts = 0;
+        let error = loop {
+            attempts += 1;
+            let error = match self.attempt(servers, name) {
+                Ok(result) => return Ok(result),
+                Err(error) => error,
+            };
+            let is_transient = match error.scope() {
+                Scope::Attempt | Scope::Connection => true,
+                Scope::Table | Scope::Comparison => false,
+            };
+            let is_hopeless =
+                error == Error::Statements && self.spoiled_attempts >= SPOILED_ATTEMPTS_MAX;
+            if !is_transient || is_hopeless || !retry.pause(servers) && attempts >= ATTEMPTS_MIN {
+                break error;
             }
+        };
+        match error.scope() {
+            Scope::Attempt | Scope::Table => Ok(Some(TableResult {
+                name: name.clone(),
+                rows: 0,
+                verdict: Verdict::NotChecked(error.to_string()),
+            })),
+            Scope::Connection | Scope::Comparison => Err(error),
         }
+    }
+
+    fn attempt(
+        &mut self,
+        servers: &mut Servers<'_>,
+        name: &Name,
+    ) -> Result<Option<TableResult>, Error> {
+        let definitions = match definitions(servers, name)? {
+            Definitions::Dropped => return Ok(None),
+            Definitions::Different(difference) => {
+                return Ok(Some(TableResult {
+                    name: name.clone(),
+                    rows: 0,
+                    verdict: Verdict::Different(difference),
+                }));
+            }
+            Definitions::Equal(definitions) => definitions,
+        };
+        if (1..SPOILED_ATTEMPTS_MAX).contains(&self.spoiled_attempts) {
+            // This leaves the last statement out of the bracket.
+            servers.synchronize()?;
+        }
+        let (mut result, bracket) =
+            servers.bracketed(|servers| compare_rows(servers, &definitions))?;
+        // A new collation of the key could have made the chunks skip rows.
+        let now = Definition::read(servers, Side::Source, name)?;
+        if difference(Some(&definitions[0]), now.as_ref()).is_some() {
+            return Err(Error::Outdated);
+        }
+        // A row image overwrites a difference, but a statement carries it along. A counter that has drifted
+        // then equals an earlier or a later version of the source's.
+        if !servers.has_op(&bracket, NO_TABLES, "statement")? {
+            self.spoiled_attempts = 0;
+            return Ok(Some(result));
+        }
+        self.spoiled_attempts += 1;
+        match &mut result.verdict {
+            Verdict::Equal => return Err(Error::Statements),
+            Verdict::Different(Difference::Rows { is_complete, .. }) => *is_complete = false,
+            Verdict::Different(_) | Verdict::NotChecked(_) => {}
+        }
+        Ok(Some(result))
     }
 }
 
@@ -81,25 +123,14 @@ fn definitions(servers: &mut Servers<'_>, name: &Name) -> Result<Definitions, Er
         let is_seen = |source: &Option<Definition>| {
             difference(source.as_ref(), reads.replica.as_ref()).as_ref() == Some(&seen)
         };
-        let mut is_proven = is_seen(&reads.before) && is_seen(&reads.after);
-        if is_proven {
-            servers.changes(&reads.bracket, &exact_pattern(name), &mut |line| {
-                is_proven &= !is_ddl(line)
-            })?;
-        }
+        let is_proven = is_seen(&reads.before)
+            && is_seen(&reads.after)
+            && !servers.has_op(&reads.bracket, &exact_pattern(name), "ddl")?;
         if !is_proven {
             return Err(Error::Outdated);
         }
     }
     Ok(Definitions::Different(seen))
-}
-
-fn is_ddl(line: &[u8]) -> bool {
-    #[derive(Deserialize)]
-    struct Line {
-        op: String,
-    }
-    !serde_json::from_slice(line).is_ok_and(|Line { op }| op != "ddl")
 }
 
 fn compare_rows(

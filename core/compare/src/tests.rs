@@ -230,6 +230,35 @@ fn changes_that_come_and_go_without_row_images_prove_nothing() {
 }
 
 #[test]
+fn counter_that_statements_have_made_drift_is_never_equal() {
+    // The replica is read one write later, so the first scan finds -1 equal. Later rounds do that for 1.
+    for start in [9, 11] {
+        let mut model = Model::with_rows(3);
+        model.tables[0].insert(1, [10, 0]);
+        model.tables[1].insert(1, [start, 0]);
+        model.load = Some(|table, _| {
+            table.entry(1).and_modify(|row| row[0] += 1);
+            json!({ "op": "statement" })
+        });
+        let verdict = model.verdict();
+        assert_eq!(verdict, Verdict::NotChecked(Error::Statements.to_string()));
+
+        model.load = None;
+        assert_eq!(model.differences(), [changed(1, "a")]);
+    }
+}
+
+#[test]
+fn table_is_compared_again_after_a_statement() {
+    let mut model = Model::with_rows(3);
+    model.load = Some(|table, number| match number {
+        1 => json!({ "op": "statement" }),
+        _ => hot_row(table, number),
+    });
+    assert_eq!(model.verdict(), Verdict::Equal);
+}
+
+#[test]
 fn more_suspects_than_fit_in_memory_take_several_scans() {
     let mut model = Model::with_rows(3_000);
     model.tables[1].retain(|id, _| !(100..900).contains(id));

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use kingbus_harness::check::wait_same_executed;
 use kingbus_harness::mysqld::Version;
+use mysql::prelude::Queryable;
 
 use super::{pair, tamper};
 
@@ -77,4 +78,25 @@ fn difference_is_named_and_raises_an_alert_until_it_is_gone() {
     replica.run(&["STOP REPLICA SQL_THREAD"]);
     source.run(&["DROP TABLE shop.locking"]);
     compare("--timeout 1s").expect(3, "has applied nothing");
+}
+
+#[test]
+fn slow_drift_under_statement_format_writes_is_not_taken_for_equal() {
+    for version in [Version::V8_4, Version::Maria11_8] {
+        let (set, operator) = pair("compare-drift", version);
+        let drift = "UPDATE shop.items SET stock = stock - 1 WHERE id = 1";
+        tamper(&set.servers[1], &[drift]);
+        let mut application = set.servers[0].connect();
+        let mut write = || {
+            let count = "UPDATE shop.items SET stock = stock + 1 WHERE id = 1";
+            let statements = format!("SET binlog_format = STATEMENT; {count}");
+            application.query_drop(statements).expect("no write fails");
+        };
+        let compare = format!("replicas compare {} --timeout 1s", set.address(1));
+        for _ in 0..10 {
+            let outcome = operator.run_while(&compare, &mut write);
+            assert_ne!(outcome.code, Some(0), "{outcome:?}");
+        }
+        operator.run(&compare).expect(1, "id=1: different stock");
+    }
 }
