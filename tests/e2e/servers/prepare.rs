@@ -38,6 +38,7 @@ fn slow_switch_stops_for_unknown_readers_and_unsafe_statements() {
             plan.output.contains(&address(&replica)) && !plan.output.contains("secret"),
             "{plan:?}"
         );
+        assert!(plan.output.contains("stopped or offline"), "{plan:?}");
         assert_eq!(gtid_mode(&source), "OFF");
 
         // This client cannot log in to 5.7.

@@ -99,6 +99,11 @@ pub(super) fn plan(
         );
     }
     plan.notes.push(
+        "Only connected replicas were found. One that is stopped or offline cannot resume after the switch, \
+         so start it first."
+            .to_owned(),
+    );
+    plan.notes.push(
         "A backup from before the switch has no GTIDs, so kingbus cannot roll it forward. Take a new one."
             .to_owned(),
     );
