@@ -206,9 +206,6 @@ pub(crate) fn require_replication_privileges(target: &Inspection) -> Result<(), 
 fn check_server_without_gtids(world: &mut dyn World, target: &Inspection) -> Result<(), Error> {
     let own = on(world, &target.server).objects()?;
     let expected = on(world, &target.cluster.source).objects()?;
-    let Some((own, expected)) = own.zip(expected) else {
-        return Err(target.problem(Problem::NoCommonGtids));
-    };
     if let Some(name) = expected.difference(&own).next() {
         return Err(target.problem(Problem::NeedsCopy(printable(&name.to_string()))));
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use kingbus_failover::mysql::{
-    Details, ObjectName, Observation, Question, printable, without_literals,
+    Details, OBJECTS, ObjectName, Observation, Question, object_name, printable, without_literals,
 };
 use kingbus_log::state::failover_state::Server;
 use kingbus_source::Reply;
@@ -90,11 +90,10 @@ impl Session<'_> {
         self.ask(seen, Question::Gtids)
     }
 
-    /// Returns `None` if there are too many.
-    pub(crate) fn objects(&mut self) -> Result<Option<BTreeSet<ObjectName>>, Error> {
-        let mut seen = Observation::default();
-        self.ask(&mut seen, Question::Tables)?;
-        Ok(seen.objects)
+    /// Lists the databases and tables. Unlike a node, a command can afford any number of them.
+    pub(crate) fn objects(&mut self) -> Result<BTreeSet<ObjectName>, Error> {
+        let rows = self.rows(OBJECTS)?;
+        Ok(rows.iter().filter_map(|row| object_name(row)).collect())
     }
 
     /// Lists the databases other than the server's own.
@@ -135,11 +134,7 @@ impl Session<'_> {
     }
 
     fn ask(&mut self, seen: &mut Observation, question: Question) -> Result<(), Error> {
-        let details = Details {
-            tables: true,
-            ..Details::default()
-        };
-        let Some(query) = question.sql(seen, details) else {
+        let Some(query) = question.sql(seen, Details::default()) else {
             return Ok(());
         };
         let reply = self.world.query(self.server, &query)?;

@@ -187,9 +187,7 @@ fn has_tables(world: &mut dyn World, server: &Server) -> Result<(), Error> {
             let stored = world.cluster()?.stored;
             caught_up(world, server, &stored)?;
         }
-        let Some((expected, own)) = expected.zip(on(world, server).objects()?) else {
-            return Ok(());
-        };
+        let own = on(world, server).objects()?;
         let absent = absent.get_or_insert_with(|| expected.clone());
         absent.retain(|name| expected.contains(name) && !own.contains(name));
         if absent.is_empty() {

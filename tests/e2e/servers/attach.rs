@@ -84,6 +84,20 @@ fn slow_server_without_the_data_that_predates_the_binlog_is_refused() {
 }
 
 #[test]
+fn slow_missing_table_is_found_among_more_than_a_node_compares() {
+    let (set, operator) = pair("attach-many", Version::Maria11_8);
+    for (server, last) in set.servers.iter().zip([20_001, 20_000]) {
+        let views = format!(
+            "FOR n IN 1..{last} DO EXECUTE IMMEDIATE CONCAT('CREATE VIEW shop.v', n, ' AS SELECT 1'); END FOR"
+        );
+        server.run(&["SET sql_log_bin = 0, GLOBAL sync_frm = OFF", &views]);
+    }
+    operator
+        .run(&format!("replicas attach {}", address(&set.servers[1])))
+        .expect(1, "shop.v20001");
+}
+
+#[test]
 fn standalone_node_grows_into_a_cluster_without_an_editor() {
     let scratch = Scratch::new("join");
     let operator = Operator::new(&scratch, Version::V8_4);

@@ -16,7 +16,8 @@ pub use observation::{
 pub(crate) use observation::{ENABLED, REPLICA_ENABLED, TIMEOUT, WAIT_NO_REPLICA, WAIT_POINT};
 pub use privileges::Privilege;
 pub(crate) use questions::SESSIONS_MAX;
-pub use questions::{Details, FIXED_CLOCK_S, Question, QuestionError, RDS_RETENTION};
+pub use questions::{Details, FIXED_CLOCK_S, OBJECTS, Question, QuestionError, RDS_RETENTION};
+pub use rows::object_name;
 
 /// `ER_LOCK_WAIT_TIMEOUT`.
 pub(crate) const LOCK_WAIT_TIMEOUT: u16 = 1205;

@@ -83,9 +83,9 @@ const ENABLED_EVENTS: &str = "SELECT CONCAT(EVENT_SCHEMA, '.', EVENT_NAME) FROM 
 const EVENTS: &str = "SELECT CONCAT(EVENT_SCHEMA, '.', EVENT_NAME) FROM information_schema.events \
     WHERE STATUS IN ('SLAVESIDE_DISABLED', 'REPLICA_SIDE_DISABLED') LIMIT 5";
 
-/// Reading only names opens no table. A name that starts with `#` is a stray directory or belongs to a
-/// running `ALTER TABLE`.
-const OBJECTS: &str = "SELECT SCHEMA_NAME, '' FROM information_schema.schemata \
+/// Lists all databases and tables. Reading only names opens no table. A name that starts with `#` is a
+/// stray directory or belongs to a running `ALTER TABLE`.
+pub const OBJECTS: &str = "SELECT SCHEMA_NAME, '' FROM information_schema.schemata \
     WHERE SCHEMA_NAME NOT LIKE '#%' AND SCHEMA_NAME NOT IN ('mysql', 'sys', 'performance_schema') \
     UNION ALL SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.tables WHERE TABLE_NAME NOT LIKE '#%' \
     AND TABLE_SCHEMA NOT IN ('mysql', 'sys', 'performance_schema', 'information_schema')";

@@ -117,7 +117,8 @@ pub(super) fn channel(row: &NamedRow<'_>) -> Option<Channel> {
     Some(channel)
 }
 
-pub(super) fn object_name(row: &[String]) -> Option<ObjectName> {
+/// Parses a row of [`OBJECTS`](super::OBJECTS).
+pub fn object_name(row: &[String]) -> Option<ObjectName> {
     let [database, table] = row else {
         return None;
     };

@@ -174,7 +174,7 @@ impl Server {
         self.wait_ready();
     }
 
-    /// Starts the server again if it has shut down by itself.
+    /// Starts the server again if it has exited.
     pub fn resume_if_ended(&mut self) {
         if self
             .process
