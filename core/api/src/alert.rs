@@ -193,6 +193,8 @@ kinds! {
     CandidateIncomplete: Cluster since SIXTH,
     /// A comparison has found that a candidate's rows differ from the source's.
     CandidateDiffers: Cluster since SIXTH,
+    /// The source was promoted although its rows were known to differ.
+    SourceDiffers: Cluster since SIXTH,
 }
 
 impl Kind {

@@ -270,6 +270,13 @@ impl Kind {
                 "Run `kingbus replicas rebuild HOST:PORT`. If its address is wrong, run `kingbus candidates \
                  remove`.",
             ),
+            Kind::SourceDiffers => (
+                "source-differs",
+                Warning,
+                "The former source may have the only correct copy of those rows.",
+                "List them with `kingbus replicas compare FORMER_SOURCE`, and repair the source before you \
+                 rebuild that server.",
+            ),
             Kind::CandidateDiffers => (
                 "candidate-differs",
                 Warning,

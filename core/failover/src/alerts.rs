@@ -82,6 +82,11 @@ impl Reconciler {
             all.extend(conflicts.take(CONFLICTS_MAX));
         }
         all.extend(readiness::mismatches(topology));
+        if topology.others().next().is_some()
+            && let Some(text) = topology.inherited_difference(&source)
+        {
+            all.push((Kind::SourceDiffers, source.to_string(), text));
+        }
         for (server, watch) in topology.others() {
             if view.is_in_maintenance(server) && !topology.awaits_fence(server) {
                 continue;
@@ -362,7 +367,7 @@ fn diverged(topology: Topology<'_>, server: &Server, watch: &Watch) -> Option<St
 }
 
 fn differs(topology: Topology<'_>, server: &Server) -> Option<String> {
-    let tables = topology.differing_tables(server)?;
+    let tables = topology.view.differing_tables(server)?;
     Some(format!("{server} differs from the source in {tables}"))
 }
 

@@ -194,7 +194,7 @@ impl Chooser<'_> {
                 !was_promoted,
                 checks.blockers.len(),
                 would_lose,
-                topology.differing_tables(&server).is_some(),
+                topology.view.differing_tables(&server).is_some(),
                 has_failed,
                 Reverse(ahead),
                 failed_at,

@@ -189,20 +189,22 @@ fn candidate_status(chooser: Chooser<'_>, candidate: &Candidate) -> CandidateSta
     let is_source = Some(&server) == topology.view.source().as_ref();
     let watch = topology.servers.get(&server);
     let seen = topology.current(&server);
-    let Checks { blockers, warnings } = match is_source || server.is_service() {
-        true => Checks::default(),
-        false => {
-            let mut checks = checks::candidate(topology, &server);
-            let of_source = chooser.check_source(Some(&server)).1.blockers.into_iter();
-            checks
-                .blockers
-                .extend(of_source.filter(|check| check.code == CheckCode::DataLoss));
-            checks
-                .warnings
-                .extend(precautions::candidate(topology, &server).blockers);
-            checks
+    let mut checks = Checks::default();
+    if is_source {
+        if let Some(text) = topology.inherited_difference(&server) {
+            checks.warn(CheckCode::RowsDiffer, format!("{text}."));
         }
-    };
+    } else if !server.is_service() {
+        checks = checks::candidate(topology, &server);
+        let of_source = chooser.check_source(Some(&server)).1.blockers.into_iter();
+        checks
+            .blockers
+            .extend(of_source.filter(|check| check.code == CheckCode::DataLoss));
+        checks
+            .warnings
+            .extend(precautions::candidate(topology, &server).blockers);
+    }
+    let Checks { blockers, warnings } = checks;
     let keeps_up = seen.is_some_and(|seen| is_source || topology.keeps_up(&server, seen));
     let text = match (blockers.first(), seen) {
         _ if is_source => "source".to_owned(),

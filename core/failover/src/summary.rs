@@ -30,7 +30,7 @@ pub struct Summarizer {
 /// The account of one failover or switchover.
 #[derive(Debug)]
 pub struct Summary {
-    /// False only for a switchover that has completed.
+    /// False only for a switchover that has completed without loss.
     pub is_warning: bool,
     pub text: String,
 }
@@ -146,13 +146,19 @@ impl Summarizer {
         let resumed = record.writes_resumed.unwrap_or(view.now);
         let downtime_ms = resumed.0.saturating_sub(stopped.0) * TICK_MS;
         self.stats.last_downtime_ms = Some(downtime_ms);
+        let loss = match view.differing_tables(to) {
+            None => record.loss.text().to_owned(),
+            Some(tables) if record.loss <= Loss::SemiSync => {
+                format!("possible, because {to} differed from the old source in {tables}")
+            }
+            Some(tables) => format!("{}. {to} also differed in {tables}", record.loss.text()),
+        };
         Summary {
-            is_warning: record.kind != Kind::Switchover,
+            is_warning: record.kind != Kind::Switchover || view.differing_tables(to).is_some(),
             text: format!(
-                "{title} took {duration}. Cause: {cause}. Write downtime: {}. Data loss: {}. Choice: \
+                "{title} took {duration}. Cause: {cause}. Write downtime: {}. Data loss: {loss}. Choice: \
                  {choice}.",
-                record.seconds(downtime_ms),
-                record.loss.text()
+                record.seconds(downtime_ms)
             ),
         }
     }

@@ -14,6 +14,7 @@ use serde::Serialize;
 
 use crate::mysql::{ObjectName, Observation, Privilege, printable};
 use crate::topology::Topology;
+use crate::view::View;
 
 /// The pause between two rounds, and the same while a table is missing.
 const INTERVAL_MS: u64 = 30_000;
@@ -119,6 +120,16 @@ impl Comparison {
     }
 }
 
+impl View<'_> {
+    /// Lists the tables in which `kingbus replicas compare` has found a server to differ. For the
+    /// source, that was before its promotion.
+    pub(crate) fn differing_tables(&self, server: &Server) -> Option<String> {
+        let tables = self.safeguards().differing_tables.get(server)?;
+        let names: Vec<&str> = tables.iter().map(String::as_str).collect();
+        Some(printable(&names.join(", ")))
+    }
+}
+
 impl Topology<'_> {
     /// Returns some of the tables that a candidate is missing. An earlier leader's verdict stands until this
     /// one has its own.
@@ -133,11 +144,12 @@ impl Topology<'_> {
         verdict.unwrap_or_else(|| self.view.safeguards().missing_tables(server))
     }
 
-    /// Lists the tables in which `kingbus replicas compare` has found a candidate to differ.
-    pub(crate) fn differing_tables(&self, server: &Server) -> Option<String> {
-        let tables = self.view.safeguards().differing_tables.get(server)?;
-        let names: Vec<&str> = tables.iter().map(String::as_str).collect();
-        Some(printable(&names.join(", ")))
+    /// Describes a source that was promoted in spite of a known difference.
+    pub(crate) fn inherited_difference(&self, source: &Server) -> Option<String> {
+        let tables = self.view.differing_tables(source)?;
+        Some(format!(
+            "{source} was promoted although it differed from the former source in {tables}"
+        ))
     }
 
     /// Whether the next visit lists a server's tables. A switchover at `requested_at` starts a new round.

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use kingbus_harness::check::wait_same_executed;
 use kingbus_harness::mysqld::Version;
+use kingbus_harness::wait;
 use mysql::prelude::Queryable;
 
 use super::{pair, tamper};
@@ -78,6 +79,39 @@ fn difference_is_named_and_raises_an_alert_until_it_is_gone() {
     replica.run(&["STOP REPLICA SQL_THREAD"]);
     source.run(&["DROP TABLE shop.locking"]);
     compare("--timeout 1s").expect(3, "has applied nothing");
+}
+
+#[test]
+fn difference_of_a_promoted_candidate_stays_visible_until_it_is_repaired() {
+    let (set, operator) = pair("compare-promoted", Version::V8_4);
+    let [old, new] = [0, 1].map(|at| set.address(at));
+    tamper(&set.servers[1], &["DELETE FROM shop.items WHERE id = 2"]);
+    operator
+        .run(&format!("replicas compare {new}"))
+        .expect(1, "id=2: missing");
+
+    operator.run(&format!("switchover {new}")).expect(0, "");
+    set.wait_alert("source-differs", "shop.items");
+    wait::until("the summary names the table", || {
+        let events = operator.run("events").output;
+        let loss = format!("Data loss: possible, because {new} differed");
+        events.contains(&loss).then_some(())
+    });
+    operator
+        .run(&format!("replicas attach {old}"))
+        .expect(0, "");
+    operator
+        .run(&format!("replicas rebuild {old} --dry-run"))
+        .expect(0, "the only correct rows");
+
+    let compare = format!("replicas compare {old}");
+    operator.run(&compare).expect(1, "id=2: not on the source");
+    set.servers[1].run(&[
+        "SET sql_log_bin = 0",
+        "INSERT INTO shop.items VALUES (2, 'milk', 7)",
+    ]);
+    operator.run(&compare).expect(0, "");
+    set.wait_cleared(&["source-differs", "candidate-differs"]);
 }
 
 #[test]

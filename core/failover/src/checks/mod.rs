@@ -112,7 +112,7 @@ pub(crate) fn candidate(topology: Topology<'_>, server: &Server) -> Checks {
         checks.forbid(CheckCode::Maintenance, text);
         return checks;
     }
-    if let Some(tables) = topology.differing_tables(server) {
+    if let Some(tables) = topology.view.differing_tables(server) {
         let text = format!("Differs from the source in {tables}, so it ranks last.");
         checks.warn(CheckCode::RowsDiffer, text);
     }

@@ -29,7 +29,8 @@ pub struct Safeguards {
     /// [`Catalog::identity`], which can be configured again under any address.
     pub is_role_unpersisted: bool,
     /// The tables in which a comparison has found a candidate's rows to differ from the source's. At most
-    /// [`DIFFERING_TABLES_MAX`] are named, and [`MORE_TABLES`] stands for the rest.
+    /// [`DIFFERING_TABLES_MAX`] are named, and [`MORE_TABLES`] stands for the rest. They stay when it
+    /// is promoted, until a comparison finds another server equal to it.
     pub differing_tables: BTreeMap<Server, BTreeSet<String>>,
     /// The former sources whose commits have waited for kingbus ever since they were replaced.
     pub held_back: BTreeSet<Server>,
@@ -113,6 +114,13 @@ impl Safeguards {
         }
     }
 
+    fn clear_equal_tables(&mut self, server: &Server, result: &ComparisonResult) {
+        let is_all_equal = result.is_complete && result.different.is_empty();
+        if let Some(tables) = self.differing_tables.get_mut(server) {
+            tables.retain(|name| !is_all_equal && !result.equal.contains(name));
+        }
+    }
+
     /// A configured source has passed the checks, or an operator has overridden them. Only a login ends
     /// [`Quarantine::AccountLost`], because settings that do not work can be stored too.
     pub(super) fn source_configured(&mut self, source: Option<&Server>) {
@@ -120,7 +128,9 @@ impl Safeguards {
         self.quarantined
             .retain(|server, reason| *reason != Quarantine::AccountLost || Some(server) == source);
         if let Some(source) = source.filter(|source| !self.has_lost_account(source)) {
+            let differing = self.differing_tables.remove_entry(source);
             self.forget(source);
+            self.differing_tables.extend(differing);
         }
     }
 }
@@ -206,10 +216,13 @@ impl Catalog {
                 safeguards.unchecked.remove(server);
             }
             SafeguardChange::Compared(server, result) => {
-                safeguards.record_comparison(server, result);
-                safeguards.differing_tables.retain(|server, tables| {
-                    known.contains(server) && Some(server) != source.as_ref() && !tables.is_empty()
-                });
+                if let Some(source) = source.filter(|source| source != server) {
+                    safeguards.record_comparison(server, result);
+                    safeguards.clear_equal_tables(&source, result);
+                }
+                safeguards
+                    .differing_tables
+                    .retain(|server, tables| known.contains(server) && !tables.is_empty());
             }
             SafeguardChange::Released(server) => {
                 safeguards.held_back.remove(server);

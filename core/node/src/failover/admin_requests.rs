@@ -63,10 +63,10 @@ impl FailoverHandler<'_> {
         }
         // The entry needs only the names that can change the record.
         let safeguards = &self.node.applied.catalog.safeguards;
-        let recorded = safeguards.differing_tables.get(&server);
+        let recorded = &safeguards.differing_tables;
         result
             .equal
-            .retain(|name| recorded.is_some_and(|tables| tables.contains(name)));
+            .retain(|name| recorded.values().any(|tables| tables.contains(name)));
         let different = result.different.iter().take(DIFFERING_TABLES_MAX + 1);
         result.different = different.map(|name| printable(name)).collect();
         let change = SafeguardChange::Compared(server.clone(), result);

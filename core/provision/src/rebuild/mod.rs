@@ -160,6 +160,13 @@ impl Rebuild {
                 &mut plan,
             )?,
         }
+        let cluster = &target.cluster;
+        if let Some(text) = cluster.warning(&cluster.source, CheckCode::RowsDiffer) {
+            plan.notes.push(format!(
+                "{text} This may erase the only correct rows. List them with `kingbus replicas compare \
+                 {server}`."
+            ));
+        }
         if target.channels().any(|channel| channel.delay_s > 0) {
             plan.notes
                 .push(format!("{server} will no longer be a delayed replica."));
