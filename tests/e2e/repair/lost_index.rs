@@ -53,7 +53,8 @@ fn slow_node_without_its_index_makes_a_quorum_while_it_reads_its_log() {
         wait::until("leadership has moved there and back", || {
             let other = &cluster.nodes[1];
             let has_led = number(other, "/term") >= term + 2;
-            if number(other, "/term") == term {
+            // A transfer that is too slow can end in another term of the same leader.
+            if !has_led && other.text("/role")? == "leader" {
                 other.command(&["hand-over"], None);
             }
             (has_led && other.text("/role")? == "leader").then_some(())

@@ -334,6 +334,7 @@ impl Stage {
         });
         let waiting = start(self);
         self.cluster.nodes[0].start();
+        wait::until("the node answers", || self.cluster.nodes[0].status());
         waiting
     }
 

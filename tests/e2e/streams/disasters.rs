@@ -187,7 +187,7 @@ fn one_run_recovers_the_streams_on_all_survivors() {
 fn slow_survivor_with_a_later_history_is_kept_out() {
     let scratch = Scratch::new("fleet-diverged");
     let mut cluster = Cluster::start(&scratch, 3);
-    run(&cluster.nodes[0], "stream create a");
+    run(&cluster.nodes[0], "stream create a --nodes 1");
     cluster.nodes[0].stop();
     let source = cluster.nodes[1].add_scripted("b", json!({ "nodes": [2] }));
     source.commit();
