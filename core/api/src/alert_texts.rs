@@ -243,7 +243,7 @@ impl Kind {
                 "source-does-not-wait",
                 Warning,
                 "Commits return before kingbus has stored them, so they can be lost if the source dies.",
-                "Check `SHOW VARIABLES LIKE 'rpl_semi_sync%'` on the source. After a semi-sync timeout, \
+                "Run `kingbus source enable-semi-sync` if semi-sync is off. After a semi-sync timeout, \
                  MySQL replicates asynchronously until kingbus has caught up. If another tool \
                  relies on a semi-sync standby for its failover, kingbus must not acknowledge.",
             ),
@@ -274,8 +274,8 @@ impl Kind {
                 "source-differs",
                 Warning,
                 "The former source may have the only correct copy of those rows.",
-                "List them with `kingbus replicas compare FORMER_SOURCE`, and repair the source before you \
-                 rebuild that server.",
+                "If it does not replicate, run `kingbus replicas attach HOST:PORT` for it. List the rows with \
+                 `kingbus replicas compare HOST:PORT`, and repair the source before you rebuild anything.",
             ),
             Kind::CandidateDiffers => (
                 "candidate-differs",

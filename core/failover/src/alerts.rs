@@ -368,7 +368,10 @@ fn diverged(topology: Topology<'_>, server: &Server, watch: &Watch) -> Option<St
 
 fn differs(topology: Topology<'_>, server: &Server) -> Option<String> {
     let tables = topology.view.differing_tables(server)?;
-    Some(format!("{server} differs from the source in {tables}"))
+    // While the source itself is in doubt, the advice to rebuild could erase the only correct rows.
+    let source = topology.view.source()?;
+    (topology.view.differing_tables(&source).is_none())
+        .then(|| format!("{server} differs from the source in {tables}"))
 }
 
 /// Explains why a server could not be made read-only, and what to do about it.

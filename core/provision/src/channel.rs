@@ -22,10 +22,19 @@ const NET_TIMEOUT_S: &str = "2";
 #[derive(Clone)]
 pub struct ChannelSettings {
     pub login: Login,
-    /// The path of a CA certificate on the server's own host.
-    pub ca: Option<String>,
+    pub ca: Ca,
     /// The compression algorithms that the nodes accept, if they require one.
     pub compression: Option<String>,
+}
+
+/// What a server verifies its new source's certificate with.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Ca {
+    /// The channel's CA, if that is right for the new source.
+    Unchanged,
+    None,
+    /// A file on the server's own host.
+    Path(String),
 }
 
 /// The new state of one channel.
@@ -99,10 +108,10 @@ impl Redirect<'_> {
         let server = self.server;
         let verifies = self.current.is_some_and(|channel| channel.verifies_source);
         let verify = "SSL_VERIFY_SERVER_CERT = 1";
-        if let Some(ca) = &self.settings.ca {
+        if let Ca::Path(ca) = &self.settings.ca {
             return vec![self.change(&["SSL = 1", &format!("SSL_CA = {}", quoted(ca)), verify])];
         }
-        if verifies && self.keeps_ca {
+        if verifies && self.keeps_ca && self.settings.ca == Ca::Unchanged {
             // On MariaDB, the login's options turn it off.
             return Vec::from_iter(self.seen.is_mariadb().then(|| self.change(&[verify])));
         }

@@ -169,6 +169,16 @@ pub enum Problem {
     )]
     Receiver(String),
     #[error(
+        "cannot connect: {0}. It is not replicating. Give --replication-ca the absolute path of the right CA \
+         on that host, or `none`."
+    )]
+    Certificate(String),
+    #[error(
+        "verifies the nodes' certificates, and a rebuild removes that setting. Give --replication-ca the \
+         path of the CA again, or `none`."
+    )]
+    CaNeeded,
+    #[error(
         "has stopped applying: {0}. If its data differs from the source's, run `kingbus replicas rebuild`."
     )]
     Applier(String),

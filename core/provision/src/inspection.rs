@@ -180,7 +180,7 @@ pub fn candidate_address(world: &mut dyn World, server: &Server) -> Result<Optio
     }))
 }
 
-fn refuse_node(world: &mut dyn World, server: &Server) -> Result<(), Error> {
+pub(crate) fn refuse_node(world: &mut dyn World, server: &Server) -> Result<(), Error> {
     match on(world, server).value("SELECT @@version_comment")? {
         Some(comment) if comment.starts_with("kingbus") => Err(Problem::IsNode.of(server)),
         Some(_) | None => Ok(()),

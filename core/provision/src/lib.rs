@@ -25,13 +25,13 @@ mod waits;
 mod world;
 
 pub use self::attach::Attach;
-pub use self::channel::ChannelSettings;
+pub use self::channel::{Ca, ChannelSettings};
 pub use self::detach::Detach;
 pub use self::error::{Error, Problem};
 pub use self::inspection::candidate_address;
 pub use self::plan::{Plan, Step};
 pub use self::prepare::{Account, Prepare};
-pub use self::rebuild::{Dump, Method, Rebuild, Salvage, SalvageReader, Tools};
+pub use self::rebuild::{DeferredGtids, Dump, Method, Rebuild, Salvage, SalvageReader, Tools};
 pub use self::session::SESSION;
 pub use self::world::{Cluster, Login, Task, World};
 

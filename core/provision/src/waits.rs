@@ -137,7 +137,12 @@ fn connected(
             break;
         }
     }
-    Err(Problem::Receiver(error.trim_end_matches('.').to_owned()).of(server))
+    let error = error.trim_end_matches('.').to_owned();
+    // The server reports its client library's error only as text.
+    if error.contains("SSL connection error") || error.contains("TLS/SSL error") {
+        return Err(Problem::Certificate(error).of(server));
+    }
+    Err(Problem::Receiver(error).of(server))
 }
 
 /// Waits until the server has applied `wanted`. A delayed replica is not expected to.

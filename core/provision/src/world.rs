@@ -101,6 +101,11 @@ impl Cluster {
         candidates.find(|candidate| address(candidate) == *server)
     }
 
+    /// Whether the source was promoted although its rows were known to differ.
+    pub fn doubts_source(&self) -> bool {
+        self.warning(&self.source, CheckCode::RowsDiffer).is_some()
+    }
+
     /// Returns the text of a candidate's warning.
     pub(crate) fn warning(&self, server: &Server, code: CheckCode) -> Option<&str> {
         let mut warnings = self.candidate(server)?.warnings.iter();

@@ -28,7 +28,10 @@ fn replica_moves_only_if_that_gives_it_the_sources_data() {
     let other_ca = source.directory().join("data/ca.pem");
     operator
         .run(&format!("{attach} --replication-ca {}", other_ca.display()))
-        .expect(1, "cannot connect");
+        .expect(1, "Give --replication-ca");
+    operator
+        .run(&format!("{attach} --replication-ca none"))
+        .expect(0, "not verify");
     let verified = format!(
         "{attach} --replication-ca {}",
         node.data().join("ca.pem").display()
@@ -42,6 +45,9 @@ fn replica_moves_only_if_that_gives_it_the_sources_data() {
         "Yes"
     );
     set.wait_ready(1);
+    operator
+        .run(&format!("replicas rebuild {} --yes", address(replica)))
+        .expect(1, "removes that setting");
 
     operator
         .run(&format!("replicas attach localhost:{}", source.port()))

@@ -90,7 +90,9 @@ fn difference_of_a_promoted_candidate_stays_visible_until_it_is_repaired() {
         .run(&format!("replicas compare {new}"))
         .expect(1, "id=2: missing");
 
-    operator.run(&format!("switchover {new}")).expect(0, "");
+    operator
+        .run(&format!("switchover {new}"))
+        .expect(0, "Differs from the source");
     set.wait_alert("source-differs", "shop.items");
     wait::until("the summary names the table", || {
         let events = operator.run("events").output;
@@ -105,7 +107,10 @@ fn difference_of_a_promoted_candidate_stays_visible_until_it_is_repaired() {
         .expect(0, "the only correct rows");
 
     let compare = format!("replicas compare {old}");
-    operator.run(&compare).expect(1, "id=2: not on the source");
+    operator
+        .run(&compare)
+        .expect(1, "id=2: not on the source")
+        .expect(1, "before you rebuild either");
     set.servers[1].run(&[
         "SET sql_log_bin = 0",
         "INSERT INTO shop.items VALUES (2, 'milk', 7)",

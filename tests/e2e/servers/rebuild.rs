@@ -201,9 +201,40 @@ fn slow_dump_checks_its_target_and_tools_and_is_finished_only_by_a_rebuild() {
     set.wait_ready(1);
 
     operator.export("KINGBUS_REPLICAS_PASSWORD", "wrong");
-    operator.run(&rebuild).expect(1, "cannot connect");
+    operator.run(&rebuild).expect(1, "refuses the password");
     operator.export("KINGBUS_REPLICAS_PASSWORD", REPL);
+    operator
+        .run(&format!("{rebuild} --replication-ca /missing.pem"))
+        .expect(1, "cannot connect");
     operator.run(&attach).expect(1, "unfinished rebuild");
     let resumed = operator.run(&rebuild).expect(0, "matches the source");
     assert!(!resumed.output.contains("ERASE"), "{resumed:?}");
+}
+
+#[test]
+fn slow_half_loaded_candidate_is_never_promoted() {
+    let (set, operator) = pair("rebuild-cut", Version::V8_4);
+    let (source, replica) = (&set.servers[0], &set.servers[1]);
+    source.run(&["CREATE EVENT shop.tick ON SCHEDULE EVERY 1 DAY DO DO 1"]);
+    replica.run(&["SET GLOBAL event_scheduler = ON"]);
+    let candidate = set.address(1);
+    let rebuild = format!("replicas rebuild {candidate} --method dump --yes");
+    operator.wrap_tool("mysqldump", "| sed '/^INSERT INTO .items/,$d'");
+    operator.run(&rebuild).expect(1, "has ended early");
+    assert_eq!(replica.executed(), "");
+
+    operator
+        .run(&format!("candidates maintenance {candidate} --end"))
+        .expect(0, "");
+    set.wait_alert("candidate-incomplete", &candidate);
+    operator
+        .run(&format!("switchover {candidate}"))
+        .expect(1, "");
+
+    operator.wrap_tool("mysqldump", "");
+    operator.run(&rebuild).expect(0, "matches the source");
+    assert_eq!(
+        replica.row("SELECT @@event_scheduler"),
+        Some("ON".to_owned())
+    );
 }

@@ -1,7 +1,8 @@
 //! Runs the commands that log in to MySQL servers, as an operator on a node's host does.
 
 use std::env;
-use std::fs::{self, File};
+use std::fs::{self, File, Permissions};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -53,14 +54,36 @@ impl Operator {
         &self.directory
     }
 
-    /// Returns `kingbus` with the words of this line.
+    /// Puts a script first on the `PATH` that runs a client tool, with this shell text after its arguments.
+    pub fn wrap_tool(&self, name: &str, rest: &str) {
+        self.write_wrapper(name, "", rest);
+    }
+
+    /// The same with text before the tool.
+    pub fn wrap_tool_input(&self, name: &str, start: &str) {
+        self.write_wrapper(name, start, "");
+    }
+
+    fn write_wrapper(&self, name: &str, start: &str, rest: &str) {
+        let tool = binaries::mysql_tool_of(self.version, "mysqldump").with_file_name(name);
+        let script = self.directory.join(name);
+        let text = format!("#!/bin/sh\n{start} '{}' \"$@\" {rest}\n", tool.display());
+        fs::write(&script, text).expect("it is writable");
+        fs::set_permissions(script, Permissions::from_mode(0o755)).expect("it exists");
+    }
+
+    /// Returns `kingbus` with the words of this line. Single quotes enclose one word.
     pub fn command(&self, line: &str) -> Command {
         let tools = binaries::mysql_tool_of(self.version, "mysqldump").with_file_name("");
         let path = env::var_os("PATH").unwrap_or_default();
-        let path = env::join_paths([tools].into_iter().chain(env::split_paths(&path)));
+        let path = env::join_paths(
+            [self.directory.clone(), tools]
+                .into_iter()
+                .chain(env::split_paths(&path)),
+        );
         let mut command = Command::new(binaries::kingbus());
         command
-            .args(line.split_whitespace())
+            .args(words(line))
             .current_dir(&self.directory)
             .stdin(std::process::Stdio::null())
             .env_remove("KINGBUS_ADMIN")
@@ -103,6 +126,18 @@ impl Operator {
             errors,
         }
     }
+}
+
+fn words(line: &str) -> Vec<&str> {
+    let mut words = Vec::new();
+    for (at, part) in line.split('\'').enumerate() {
+        if at % 2 == 0 {
+            words.extend(part.split_whitespace());
+        } else {
+            words.push(part);
+        }
+    }
+    words
 }
 
 impl Outcome {

@@ -13,7 +13,7 @@ use crate::session::{on, require};
 use crate::waits::Condition;
 use crate::world::{Task, World};
 
-const TO_DUMP: [&str; 6] = [
+pub(crate) const TO_DUMP: [&str; 6] = [
     "SELECT",
     "SHOW VIEW",
     "TRIGGER",
@@ -61,12 +61,22 @@ pub struct Dump {
     pub donor: Server,
     pub tools: Tools,
     pub dump_options: Vec<&'static str>,
-    pub client_options: Vec<&'static str>,
 }
 
 impl Dump {
-    /// The GTIDs come first, so a dump that was cut off between two statements looks whole without this.
+    /// A dump that was cut off between two statements looks whole, except that it does not end with this.
     pub const LAST_LINE: &str = "-- Dump completed";
+
+    /// The header ends here. After it, a routine or a comment could imitate any of its statements.
+    pub const FIRST_DATABASE: &str = "\n-- Current Database: ";
+
+    /// The options of the client that loads a dump.
+    pub const CLIENT_OPTIONS: [&str; 4] = [
+        "--init-command=SET SESSION sql_log_bin = 0",
+        "--default-character-set=utf8mb4",
+        "--max-allowed-packet=1G",
+        "--binary-mode",
+    ];
 
     /// Returns options that read every definition, but no rows, and take no lock.
     pub fn trial_options(&self) -> Vec<&'static str> {
@@ -112,21 +122,19 @@ pub(super) fn plan(
         ));
     }
     let has_events = on(world, &donor.server).value(ENABLED_EVENTS)?.is_some();
-    let scheduler = |state: &str| {
-        (has_events && seen.is_on("event_scheduler"))
-            .then(|| format!("SET GLOBAL event_scheduler = {state}"))
-    };
-    plan.sql(server, "Stop its event scheduler", scheduler("OFF"));
-    plan.sql(server, "ERASE ALL ITS DATA", erasure(recipient, databases));
+    let runs_events =
+        has_events && seen.is_on("event_scheduler") || marker::has_stopped_events(world, server)?;
+    let mut erasure = erasure(recipient, databases);
+    if runs_events {
+        erasure.extend(marker::stop_events());
+    }
+    plan.sql(server, "ERASE ALL ITS DATA", erasure);
+    let mut dump_options = options(&tools, locked_table.is_some());
+    dump_options.push("--flush-privileges");
+    dump_options.extend(seen.is_mariadb().then_some("--master-data=1"));
     let dump = Dump {
         donor: donor.server.clone(),
-        dump_options: options(&tools, locked_table.is_some()),
-        client_options: vec![
-            "--init-command=SET SESSION sql_log_bin = 0",
-            "--default-character-set=utf8mb4",
-            "--max-allowed-packet=1G",
-            "--binary-mode",
-        ],
+        dump_options,
         tools,
     };
     let title = format!(
@@ -155,17 +163,29 @@ pub(super) fn plan(
             Condition::EventsDisabled,
         );
     }
-    plan.sql(server, "Start its event scheduler", scheduler("ON"));
+    let restart = runs_events.then(|| "SET GLOBAL event_scheduler = ON".to_owned());
+    plan.sql(server, "Start its event scheduler again", restart);
     plan.sql(server, "Mark the copy as complete", marker::end_dump());
     Ok(())
 }
 
-/// The tools print a FLOAT with six digits. It changes if that text is closer to another FLOAT.
 pub(crate) fn check_floats(
     world: &mut dyn World,
     server: &Server,
     donor: &Server,
 ) -> Result<(), Error> {
+    match rounded_float(world, donor)? {
+        Some(column) => Err(Problem::RoundedFloats(column).of(server)),
+        None => Ok(()),
+    }
+}
+
+/// Returns a column that a dump would change. The tools print a FLOAT with six digits, and that text can be
+/// closer to another FLOAT.
+pub(crate) fn rounded_float(
+    world: &mut dyn World,
+    donor: &Server,
+) -> Result<Option<String>, Error> {
     for row in on(world, donor).rows(FLOAT_COLUMNS)? {
         let [database, table, column] = &row[..] else {
             continue;
@@ -176,11 +196,10 @@ pub(crate) fn check_floats(
              POW(2, FLOOR(LOG2(GREATEST(ABS({column}), 1e-38))) - 24) LIMIT 1"
         );
         if on(world, donor).value(&query)?.is_some() {
-            let name = printable(&format!("{database}.{table}.{column}"));
-            return Err(Problem::RoundedFloats(name).of(server));
+            return Ok(Some(printable(&format!("{database}.{table}.{column}"))));
         }
     }
-    Ok(())
+    Ok(None)
 }
 
 /// A dump of the source has them enabled, and each run would be an errant transaction.
@@ -271,7 +290,8 @@ fn erasure(recipient: &Inspection, databases: &[String]) -> Vec<String> {
 }
 
 /// Without a position option, the GTIDs of older tools do not match the rows, and 8.0 logs a `FLUSH TABLES`.
-fn options(tools: &Tools, locks_tables: bool) -> Vec<&'static str> {
+/// MariaDB's `--master-data` is left to the caller.
+pub(crate) fn options(tools: &Tools, locks_tables: bool) -> Vec<&'static str> {
     let mut options = vec![
         "--all-databases",
         if locks_tables {
@@ -282,7 +302,6 @@ fn options(tools: &Tools, locks_tables: bool) -> Vec<&'static str> {
         "--routines",
         "--events",
         "--triggers",
-        "--flush-privileges",
         "--hex-blob",
         // These list what the donor has loaded, which the recipient has not.
         "--ignore-table=mysql.plugin",
@@ -291,11 +310,7 @@ fn options(tools: &Tools, locks_tables: bool) -> Vec<&'static str> {
         "--max-allowed-packet=1G",
     ];
     options.extend(if tools.release.flavor().is_mariadb() {
-        &[
-            "--gtid",
-            "--master-data=1",
-            "--ignore-table=mysql.gtid_slave_pos",
-        ][..]
+        &["--gtid", "--ignore-table=mysql.gtid_slave_pos"][..]
     } else if tools.release.has_replica_variables() {
         &["--set-gtid-purged=ON", "--source-data=2"]
     } else {

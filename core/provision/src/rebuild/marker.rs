@@ -41,8 +41,8 @@ pub(crate) fn is_present(world: &mut dyn World, target: &Inspection) -> Result<b
 /// Returns whether a dump has been loaded completely, or `None` if there is no marker.
 pub(super) fn of_dump(world: &mut dyn World, server: &Server) -> Result<Option<bool>, Error> {
     let query = format!(
-        "SELECT (SELECT COUNT(*) FROM information_schema.tables WHERE TABLE_SCHEMA = '{DATABASE}') \
-         FROM information_schema.schemata WHERE SCHEMA_NAME = '{DATABASE}'"
+        "SELECT (SELECT COUNT(*) FROM information_schema.tables WHERE TABLE_SCHEMA = '{DATABASE}' \
+         AND TABLE_NAME = 'loaded') FROM information_schema.schemata WHERE SCHEMA_NAME = '{DATABASE}'"
     );
     Ok(on(world, server).value(&query)?.map(|tables| tables != "0"))
 }
@@ -52,6 +52,22 @@ pub(super) fn start_dump() -> [String; 2] {
         format!("CREATE DATABASE IF NOT EXISTS {DATABASE}"),
         format!("DROP TABLE IF EXISTS {DATABASE}.loaded"),
     ]
+}
+
+/// Stops the event scheduler, so that a later run knows to start it again.
+pub(super) fn stop_events() -> [String; 2] {
+    [
+        format!("CREATE TABLE IF NOT EXISTS {DATABASE}.events_stopped (id INT PRIMARY KEY)"),
+        "SET GLOBAL event_scheduler = OFF".to_owned(),
+    ]
+}
+
+pub(super) fn has_stopped_events(world: &mut dyn World, server: &Server) -> Result<bool, Error> {
+    let query = format!(
+        "SELECT 1 FROM information_schema.tables WHERE TABLE_SCHEMA = '{DATABASE}' \
+         AND TABLE_NAME = 'events_stopped'"
+    );
+    Ok(on(world, server).value(&query)?.is_some())
 }
 
 pub(super) fn end_dump() -> [String; 2] {

@@ -8,6 +8,7 @@
 //! Nothing is erased before the copy starts. A marker on the server tells a later run whether it finished.
 
 pub(crate) mod clone;
+mod deferred_gtids;
 mod donor;
 pub(crate) mod dump;
 pub(crate) mod marker;
@@ -19,9 +20,11 @@ use kingbus_base::checksum::crc32c;
 use kingbus_failover::mysql::{Action, Threads, printable};
 use kingbus_log::state::failover_state::Server;
 
+pub use self::deferred_gtids::DeferredGtids;
 pub use self::dump::{Dump, Tools};
 pub use self::salvage::{Salvage, SalvageReader};
 use crate::attach::{self, Attach};
+use crate::channel::Ca;
 use crate::error::{Error, Problem};
 use crate::inspection::{Inspection, gtids};
 use crate::plan::{Plan, statements_of};
@@ -116,6 +119,12 @@ impl Rebuild {
     ) -> Result<(Plan, Method), Error> {
         let (server, seen) = (&target.server, &target.seen);
         let databases = safety::check(world, target, &self.erased)?;
+        let verifies = target
+            .own_channel()
+            .is_some_and(|own| own.verifies_source && target.is_from_cluster(own));
+        if verifies && self.attach.channel.ca == Ca::Unchanged {
+            return Err(target.problem(Problem::CaNeeded));
+        }
         let donor = donor::choose(world, target, self.donor.as_ref())?;
         let mut plan = Plan::default();
         let method = self.choose_method(world, target, &donor, &mut plan)?;
@@ -307,7 +316,10 @@ fn configure(target: &Inspection, plan: &mut Plan) {
 }
 
 /// Returns one table whose engine is not InnoDB. Neither CLONE nor a consistent snapshot covers it.
-fn other_engine_table(world: &mut dyn World, server: &Server) -> Result<Option<String>, Error> {
+pub(crate) fn other_engine_table(
+    world: &mut dyn World,
+    server: &Server,
+) -> Result<Option<String>, Error> {
     let query = "SELECT CONCAT(TABLE_SCHEMA, '.', TABLE_NAME, ' (', ENGINE, ')') \
         FROM information_schema.tables WHERE ENGINE <> 'InnoDB' AND TABLE_SCHEMA NOT IN ('mysql', 'sys', \
         'information_schema', 'performance_schema') ORDER BY 1 LIMIT 1";

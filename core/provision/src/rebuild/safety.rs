@@ -97,7 +97,7 @@ pub(crate) fn roll_back_prepared(world: &mut dyn World, server: &Server) -> Resu
 }
 
 /// Returns the IDs of the prepared XA transactions, as SQL.
-pub(super) fn prepared_transactions(
+pub(crate) fn prepared_transactions(
     world: &mut dyn World,
     server: &Server,
     seen: &Observation,

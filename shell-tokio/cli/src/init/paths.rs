@@ -139,8 +139,7 @@ pub(crate) fn check_free(file: &Path) -> Result<()> {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
         Err(error) => Err(anyhow!("{}: {error}", file.display())),
         Ok(_) => Err(anyhow!(
-            "{0} already exists and was not changed. Choose another file with --config, or move it aside: \
-             mv {0} {0}.old",
+            "{0} already exists and was not changed. To replace it, move it aside: mv {0} {0}.old",
             file.display()
         )),
     }

@@ -12,7 +12,7 @@ use kingbus_compare::{
     Comparison, Difference, Mismatch, Report, RowDifference, TableResult, Verdict,
 };
 use kingbus_log::state::failover_state::Server;
-use kingbus_provision::candidate_address;
+use kingbus_provision::{World as _, candidate_address};
 use kingbus_schema::Name;
 use serde_json::{Value, json};
 
@@ -45,7 +45,7 @@ pub(crate) struct CompareArgs {
 }
 
 #[derive(Debug, Args)]
-pub(super) struct LimitArgs {
+pub(crate) struct LimitArgs {
     /// Compare at most this many rows per second [default: no limit]
     #[arg(long, value_name = "ROWS", value_parser = clap::value_parser!(u64).range(1..))]
     rate: Option<u64>,
@@ -55,7 +55,7 @@ pub(super) struct LimitArgs {
 }
 
 impl LimitArgs {
-    pub(super) fn comparison(&self, tables: String) -> Result<Comparison> {
+    pub(crate) fn comparison(&self, tables: String) -> Result<Comparison> {
         Ok(Comparison {
             tables,
             rows_per_s_max: self.rate,
@@ -90,7 +90,7 @@ pub(super) fn run(
     client: &Client,
     mut fields: Value,
 ) -> Result<()> {
-    let report = CompareWorld::new(&servers.connections, client, server)
+    let report = CompareWorld::new([&servers.connections; 2], client, server)
         .and_then(|mut world| Ok(comparison.run(&mut world)?));
     progress::show("");
     let report = report.map_err(|error| not_checked(server, &error))?;
@@ -119,6 +119,15 @@ pub(super) fn run(
     };
     done(&(details + &tally.summary(server)), fields)?;
     if !tally.different.is_empty() {
+        if servers
+            .cluster()
+            .is_ok_and(|cluster| cluster.doubts_source())
+        {
+            bail!(
+                "{server} differs from the source, which was known to differ before its promotion. Find out \
+                 which has the right rows before you rebuild either."
+            );
+        }
         bail!(
             "{server} differs from the source. To replace its data, run `kingbus replicas rebuild {server}`."
         );
@@ -133,16 +142,16 @@ fn not_checked(server: &Server, error: &anyhow::Error) -> Incomplete {
 }
 
 /// The tables of a report, by their verdict.
-struct Tally {
-    equal: Vec<String>,
-    different: Vec<String>,
+pub(crate) struct Tally {
+    pub(crate) equal: Vec<String>,
+    pub(crate) different: Vec<String>,
     unchecked: usize,
-    rows: u64,
-    is_whole: bool,
+    pub(crate) rows: u64,
+    pub(crate) is_whole: bool,
 }
 
 impl Tally {
-    fn of(report: &Report) -> Tally {
+    pub(crate) fn of(report: &Report) -> Tally {
         let names = |is_wanted: fn(&Verdict) -> bool| -> Vec<String> {
             let tables = report
                 .tables
@@ -215,7 +224,7 @@ fn shown((database, table): &Name) -> String {
     format!("{database}.{table}")
 }
 
-fn details(report: &Report) -> String {
+pub(crate) fn details(report: &Report) -> String {
     let mut out = String::new();
     let mut line = |text: String| {
         let _ = writeln!(out, "{}", printable(&text));

@@ -27,10 +27,10 @@ const ROW_BYTES_MAX: usize = 64 << 20;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 
-pub(super) struct CompareWorld<'a> {
-    connections: &'a Connections,
+pub(crate) struct CompareWorld<'a> {
     client: &'a Client,
     /// The source, and the replica.
+    connections: [&'a Connections; 2],
     links: [Link; 2],
     started: Instant,
     shown: Instant,
@@ -44,8 +44,8 @@ struct Link {
 }
 
 impl<'a> CompareWorld<'a> {
-    pub(super) fn new(
-        connections: &'a Connections,
+    pub(crate) fn new(
+        connections: [&'a Connections; 2],
         client: &'a Client,
         replica: &Server,
     ) -> Result<CompareWorld<'a>> {
@@ -69,8 +69,12 @@ impl<'a> CompareWorld<'a> {
         })
     }
 
-    pub(super) fn source(&self) -> &Server {
+    pub(crate) fn source(&self) -> &Server {
         &self.links[Side::Source as usize].server
+    }
+
+    pub(crate) fn check_source_login(&mut self) -> Result<(), Error> {
+        self.start(Side::Source, |_| Ok(()))
     }
 
     /// Starts a statement on a connection that is idle.
@@ -83,8 +87,7 @@ impl<'a> CompareWorld<'a> {
         let is_idle = link.result.take().is_none();
         let mut connection = match link.connection.take().filter(|_| is_idle) {
             Some(connection) => connection,
-            None => self
-                .connections
+            None => self.connections[side as usize]
                 .open(&link.server, TIMEOUT, &kingbus_compare::session())
                 .map_err(io)?,
         };

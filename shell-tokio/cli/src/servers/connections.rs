@@ -10,27 +10,29 @@ use kingbus_platform::config::new_source::NewSource;
 use kingbus_platform::os;
 use kingbus_platform::secret::{Keys, Secret};
 use kingbus_provision::Login;
-use kingbus_source::Reply;
+use kingbus_source::{Failure, Misconfiguration, Reply};
 use kingbus_sql_client::logins::Logins;
 use kingbus_sql_client::{Options, SqlClient};
 use tokio::runtime::Runtime;
 
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
+
 #[derive(Clone)]
-pub(super) struct Connections {
+pub(crate) struct Connections {
     /// Everything but the address.
-    pub(super) settings: NewSource,
+    pub(crate) settings: NewSource,
     keys: Keys,
     runtime: Rc<Runtime>,
 }
 
 /// A session that logs out when it is dropped.
-pub(super) struct Connection {
+pub(crate) struct Connection {
     client: Option<SqlClient>,
     runtime: Rc<Runtime>,
 }
 
 impl Connections {
-    pub(super) fn new(settings: NewSource) -> Result<Connections> {
+    pub(crate) fn new(settings: NewSource) -> Result<Connections> {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build();
@@ -41,7 +43,7 @@ impl Connections {
         })
     }
 
-    pub(super) fn login(&self) -> Login {
+    pub(crate) fn login(&self) -> Login {
         Login {
             user: self.settings.user.clone().unwrap_or_default(),
             password: self.settings.password.clone().unwrap_or_default(),
@@ -49,14 +51,14 @@ impl Connections {
     }
 
     /// Returns the same with another account.
-    pub(super) fn as_user(&self, login: Login) -> Connections {
+    pub(crate) fn as_user(&self, login: Login) -> Connections {
         let mut other = self.clone();
         other.settings.user = Some(login.user);
         other.settings.password = Some(login.password);
         other
     }
 
-    pub(super) fn definition(&self, server: &Server) -> Result<SourceDefinition> {
+    pub(crate) fn definition(&self, server: &Server) -> Result<SourceDefinition> {
         let settings = NewSource {
             host: Some(server.host.clone()),
             port: Some(server.port),
@@ -66,7 +68,7 @@ impl Connections {
     }
 
     /// Logs in, and executes `setup`. Each statement may take as long as `timeout`.
-    pub(super) fn open(
+    pub(crate) fn open(
         &self,
         server: &Server,
         timeout: Duration,
@@ -90,30 +92,39 @@ impl Connections {
             runtime: self.runtime.clone(),
         })
     }
+
+    /// Whether a server rejects the account. Any other failure proves nothing.
+    pub(crate) fn is_denied(&self, server: &Server) -> bool {
+        let opened = self.open(server, PROBE_TIMEOUT, &[] as &[&str]);
+        let failure = opened
+            .err()
+            .and_then(|error| error.downcast::<Failure>().ok());
+        failure.is_some_and(|failure| failure.cause == Some(Misconfiguration::AccessDenied))
+    }
 }
 
 impl Connection {
-    pub(super) fn client(&mut self) -> &mut SqlClient {
+    pub(crate) fn client(&mut self) -> &mut SqlClient {
         self.client
             .as_mut()
             .expect("it is open until it is dropped")
     }
 
     /// Waits for a call of the client.
-    pub(super) fn run<T>(&mut self, call: impl AsyncFnOnce(&mut SqlClient) -> T) -> T {
+    pub(crate) fn run<T>(&mut self, call: impl AsyncFnOnce(&mut SqlClient) -> T) -> T {
         self.runtime.clone().block_on(call(self.client()))
     }
 
-    pub(super) fn query(&mut self, statement: &str) -> Result<Reply> {
+    pub(crate) fn query(&mut self, statement: &str) -> Result<Reply> {
         Ok(self.run(async |client| client.query(statement).await)?)
     }
 
     /// Sends a command whose response the caller takes from the client's input.
-    pub(super) fn send(&mut self, payload: &[u8]) -> Result<()> {
+    pub(crate) fn send(&mut self, payload: &[u8]) -> Result<()> {
         Ok(self.run(async |client| client.send(payload).await)?)
     }
 
-    pub(super) fn receive(&mut self, timeout: Duration) -> Result<()> {
+    pub(crate) fn receive(&mut self, timeout: Duration) -> Result<()> {
         let received =
             self.run(async |client| tokio::time::timeout(timeout, client.receive()).await);
         Ok(received.with_context(|| {

@@ -12,7 +12,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use kingbus_binlog::Flavor;
 use kingbus_log::state::failover_state::Server;
 use kingbus_platform::config::units;
-use kingbus_provision::{Dump, Tools};
+use kingbus_provision::{DeferredGtids, Dump, Tools};
 use kingbus_source::Release;
 
 use super::connections::Connections;
@@ -23,12 +23,20 @@ const TAIL_BYTES: usize = 256;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 
+/// A client that loads a dump without logging it.
+pub(crate) struct Loader {
+    client: Running,
+    name: String,
+    gtids: DeferredGtids,
+    _files: SecretFiles,
+}
+
 /// Ends a program that is left behind by an error.
-struct Running(Child);
+pub(crate) struct Running(pub(crate) Child);
 
 /// Files without a name, so that only this user can open them, and none outlives this process.
 #[derive(Default)]
-struct SecretFiles(Vec<File>);
+pub(crate) struct SecretFiles(Vec<File>);
 
 impl SecretFiles {
     /// Returns the path under which a child reads the text.
@@ -42,20 +50,28 @@ impl SecretFiles {
     }
 }
 
-pub(super) fn find_tools(flavor: Flavor) -> Result<Tools> {
+pub(crate) fn find_tools(flavor: Flavor) -> Result<Tools> {
     let [dump, client] = match flavor {
         Flavor::MySql => ["mysqldump", "mysql"],
         Flavor::MariaDb => ["mariadb-dump", "mariadb"],
     };
     version(client)?;
-    let text = version(dump)?;
-    let release = release_in(&text).filter(|release| release.flavor() == flavor);
     Ok(Tools {
         dump: dump.to_owned(),
         client: client.to_owned(),
-        release: release.with_context(|| {
-            format!("The {dump} on the PATH is not {flavor}'s: {}", text.trim())
-        })?,
+        release: release_of(dump, flavor)?,
+    })
+}
+
+/// Returns the release of a program on the `PATH`.
+pub(crate) fn release_of(program: &str, flavor: Flavor) -> Result<Release> {
+    let text = version(program)?;
+    let release = release_in(&text).filter(|release| release.flavor() == flavor);
+    release.with_context(|| {
+        format!(
+            "The {program} on the PATH is not {flavor}'s: {}",
+            text.trim()
+        )
     })
 }
 
@@ -64,11 +80,11 @@ fn version(program: &str) -> Result<String> {
         .args(["--no-defaults", "--version"])
         .output()
     {
-        Ok(output) => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
+        Ok(output) => {
+            Ok(String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
+        }
         Err(error) if error.kind() == ErrorKind::NotFound => {
-            bail!(
-                "A dump needs {program} on the PATH. Install the client package of the server's version."
-            )
+            bail!("This needs {program} on the PATH. Install its package for the server's version.")
         }
         Err(error) => Err(error).context(program.to_owned()),
     }
@@ -85,12 +101,24 @@ fn release_in(text: &str) -> Option<Release> {
 /// Runs both programs without copying or changing anything.
 pub(super) fn try_tools(connections: &Connections, server: &Server, dump: &Dump) -> Result<()> {
     let mut files = SecretFiles::default();
-    let mut dumper = command(&dump.tools.dump, connections, &dump.donor, dump, &mut files)?;
-    let mut client = command(&dump.tools.client, connections, server, dump, &mut files)?;
+    let mut dumper = command(
+        &dump.tools.dump,
+        connections,
+        &dump.donor,
+        &dump.tools,
+        &mut files,
+    )?;
+    let mut client = command(
+        &dump.tools.client,
+        connections,
+        server,
+        &dump.tools,
+        &mut files,
+    )?;
     for (command, name) in [
         (dumper.args(dump.trial_options()), &dump.tools.dump),
         (
-            client.args(&dump.client_options).arg("--execute=DO 1"),
+            client.args(Dump::CLIENT_OPTIONS).arg("--execute=DO 1"),
             &dump.tools.client,
         ),
     ] {
@@ -108,43 +136,90 @@ pub(super) fn try_tools(connections: &Connections, server: &Server, dump: &Dump)
 
 pub(super) fn load(connections: &Connections, server: &Server, dump: &Dump) -> Result<()> {
     let mut files = SecretFiles::default();
-    let mut dumper = command(&dump.tools.dump, connections, &dump.donor, dump, &mut files)?;
+    let mut dumper = command(
+        &dump.tools.dump,
+        connections,
+        &dump.donor,
+        &dump.tools,
+        &mut files,
+    )?;
     dumper.args(&dump.dump_options).stdout(Stdio::piped());
-    let mut loader = command(&dump.tools.client, connections, server, dump, &mut files)?;
-    loader
-        .args(&dump.client_options)
-        .stdin(Stdio::piped())
-        .stdout(Stdio::null());
+    let mut loader = Loader::start(connections, server, &dump.tools)?;
     let mut dumper = Running(dumper.spawn().context(dump.tools.dump.clone())?);
-    let mut loader = Running(loader.spawn().context(dump.tools.client.clone())?);
-    let output = dumper.0.stdout.take().expect("it is piped");
-    let tail = copy(output, loader.0.stdin.take().expect("it is piped"));
-    for (program, name) in [
-        (&mut loader, &dump.tools.client),
-        (&mut dumper, &dump.tools.dump),
-    ] {
-        let status = program.0.wait()?;
-        ensure!(
-            status.success(),
-            "{name} has failed ({status}). Correct that, and run this command again."
-        );
-    }
-    let is_whole = memchr::memmem::find(&tail?, Dump::LAST_LINE.as_bytes()).is_some();
+    let tail = copy(dumper.0.stdout.take().expect("it is piped"), &mut loader)?;
+    let status = dumper.0.wait()?;
+    ensure!(
+        status.success(),
+        "{} has failed ({status}). Correct that, and run this command again.",
+        dump.tools.dump
+    );
+    let is_whole = memchr::memmem::find(&tail, Dump::LAST_LINE.as_bytes()).is_some();
     ensure!(
         is_whole,
         "The dump has ended early. Run this command again."
     );
-    Ok(())
+    loader.finish(true)
 }
 
-fn command(
+impl Loader {
+    pub(crate) fn start(
+        connections: &Connections,
+        server: &Server,
+        tools: &Tools,
+    ) -> Result<Loader> {
+        let mut files = SecretFiles::default();
+        let mut client = command(&tools.client, connections, server, tools, &mut files)?;
+        client
+            .args(Dump::CLIENT_OPTIONS)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::null());
+        Ok(Loader {
+            client: Running(client.spawn().context(tools.client.clone())?),
+            name: tools.client.clone(),
+            gtids: DeferredGtids::default(),
+            _files: files,
+        })
+    }
+
+    pub(crate) fn write(&mut self, dump: &[u8]) -> Result<()> {
+        let bytes = self.gtids.take(dump);
+        self.send(&bytes)
+    }
+
+    /// Waits until the whole dump is loaded.
+    pub(crate) fn finish(mut self, sets_gtids: bool) -> Result<()> {
+        let statement = std::mem::take(&mut self.gtids).finish();
+        if sets_gtids {
+            self.send(&statement)?;
+        }
+        self.wait()
+    }
+
+    fn send(&mut self, bytes: &[u8]) -> Result<()> {
+        let input = self.client.0.stdin.as_mut().expect("it is piped");
+        if let Err(error) = input.write_all(bytes) {
+            self.wait()?;
+            return Err(error).context(self.name.clone());
+        }
+        Ok(())
+    }
+
+    fn wait(&mut self) -> Result<()> {
+        let status = self.client.0.wait()?;
+        ensure!(status.success(), "{} has failed ({status})", self.name);
+        Ok(())
+    }
+}
+
+/// Returns a client program that logs in to a server.
+pub(crate) fn command(
     program: &str,
     connections: &Connections,
     server: &Server,
-    dump: &Dump,
+    tools: &Tools,
     files: &mut SecretFiles,
 ) -> Result<Command> {
-    let options = option_file(connections, server, dump.tools.release, files)?;
+    let options = option_file(connections, server, tools.release, files)?;
     let mut command = Command::new(program);
     command
         .arg(format!("--defaults-file={}", files.add(&options)?))
@@ -155,7 +230,7 @@ fn command(
 }
 
 /// Returns the end of what it has copied.
-fn copy(mut from: impl Read, mut to: impl Write) -> Result<Vec<u8>> {
+fn copy(mut from: impl Read, to: &mut Loader) -> Result<Vec<u8>> {
     let mut buffer = vec![0; 256 << 10];
     let mut tail = Vec::new();
     let mut total = 0;
@@ -165,7 +240,7 @@ fn copy(mut from: impl Read, mut to: impl Write) -> Result<Vec<u8>> {
         if len == 0 {
             return Ok(tail);
         }
-        to.write_all(&buffer[..len])?;
+        to.write(&buffer[..len])?;
         tail.extend_from_slice(&buffer[len.saturating_sub(TAIL_BYTES)..len]);
         tail.drain(..tail.len().saturating_sub(TAIL_BYTES));
         total += len as u64;

@@ -12,7 +12,7 @@ use crate::source::tls_args::TlsArgs;
 
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Login to the MySQL servers")]
-pub(super) struct LoginArgs {
+pub(crate) struct LoginArgs {
     /// An administrator's account on each server. It is not stored
     #[arg(long, default_value = "root")]
     user: String,
@@ -24,7 +24,7 @@ pub(super) struct LoginArgs {
 }
 
 impl LoginArgs {
-    pub(super) fn connections(&self) -> Result<Connections> {
+    pub(crate) fn connections(&self) -> Result<Connections> {
         let password = match secret(
             self.password_file.as_ref(),
             "--password-file",

@@ -2,18 +2,18 @@
 //! rebuild or compare them.
 
 pub(crate) mod compare;
-mod compare_world;
-mod connections;
-mod dump;
-mod login_args;
+pub(crate) mod compare_world;
+pub(crate) mod connections;
+pub(crate) mod dump;
+pub(crate) mod login_args;
 pub(crate) mod prepare;
-mod provision_world;
+pub(crate) mod provision_world;
 pub(crate) mod replicas;
 mod salvage;
 
 use std::fmt::Write as _;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, bail};
 use kingbus_base::text::printable;
 use kingbus_log::state::failover_state::Server;
 use kingbus_platform::config::user_input;
@@ -29,6 +29,16 @@ const MYSQL_PORT: u16 = 3306;
 
 fn server(text: &str) -> Result<Server> {
     let (host, port) = user_input::server(text, MYSQL_PORT)?;
+    Ok(Server { host, port })
+}
+
+/// Returns the server of `--host` and `--port`.
+pub(crate) fn server_at(host: &str, port: Option<u16>) -> Result<Server> {
+    let (host, given) = user_input::host(host).context("--host")?;
+    if let Some((given, port)) = given.zip(port).filter(|(given, port)| given != port) {
+        bail!("--host has the port {given}, but --port is {port}");
+    }
+    let port = given.or(port).unwrap_or(MYSQL_PORT);
     Ok(Server { host, port })
 }
 

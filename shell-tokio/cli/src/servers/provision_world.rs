@@ -37,19 +37,19 @@ const LONG_TIMEOUT: Duration = Duration::from_secs(30 * 86_400);
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
-pub(super) struct ProvisionWorld {
-    pub(super) connections: Connections,
+pub(crate) struct ProvisionWorld {
+    pub(crate) connections: Connections,
     /// `source prepare` works without a node.
     client: Option<Client>,
     sessions: BTreeMap<Server, Connection>,
     /// The account with which kingbus logs in to a new candidate.
-    pub(super) candidate_login: Option<Login>,
+    pub(crate) candidate_login: Option<Login>,
     /// The files with errant transactions that it has written.
-    pub(super) saved: Vec<PathBuf>,
+    pub(crate) saved: Vec<PathBuf>,
 }
 
 impl ProvisionWorld {
-    pub(super) fn new(connections: Connections, client: Option<Client>) -> ProvisionWorld {
+    pub(crate) fn new(connections: Connections, client: Option<Client>) -> ProvisionWorld {
         ProvisionWorld {
             connections,
             client,
@@ -57,6 +57,11 @@ impl ProvisionWorld {
             candidate_login: None,
             saved: Vec::new(),
         }
+    }
+
+    /// Ends its sessions. The next statement logs in again.
+    pub(crate) fn disconnect(&mut self) {
+        self.sessions.clear();
     }
 
     fn client(&self) -> Result<&Client> {
@@ -247,7 +252,7 @@ impl World for ProvisionWorld {
     }
 }
 
-pub(super) fn source_address(host: Option<&String>, port: Option<u16>) -> Result<Server> {
+pub(crate) fn source_address(host: Option<&String>, port: Option<u16>) -> Result<Server> {
     let (host, port) = host
         .cloned()
         .zip(port)

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use clap::{Args, ValueEnum};
 use kingbus_admin_api::endpoints;
 use kingbus_api::streams::{DEFAULT, login_name};
@@ -10,7 +10,8 @@ use kingbus_log::state::failover_state::Server;
 use kingbus_platform::config::user_input;
 use kingbus_platform::secret::Secret;
 use kingbus_provision::{
-    Attach, ChannelSettings, Detach, Login, Method, Procedure, Rebuild, candidate_address,
+    Attach, Ca, ChannelSettings, Detach, Login, Method, Procedure, Rebuild, World as _,
+    candidate_address,
 };
 use serde_json::json;
 
@@ -18,10 +19,10 @@ use super::compare::{self, LimitArgs};
 use super::login_args::LoginArgs;
 use super::provision_world::ProvisionWorld;
 use super::{run, server};
-use crate::client::Client;
 use crate::client::node_args::NodeArgs;
+use crate::client::{Client, note};
 use crate::option_files::{optional_text, prompt, secret};
-use crate::source::replica_sql::check_password_length;
+use crate::source::replica_sql::check_replication_password;
 use crate::terminal::confirm::ConfirmArgs;
 use crate::terminal::output::{detail, message};
 
@@ -40,7 +41,8 @@ pub(crate) struct ReplicaArgs {
     /// KINGBUS_SOURCE_PASSWORD; else the local configuration's, or a prompt]
     #[arg(long, value_name = "FILE")]
     replication_password_file: Option<PathBuf>,
-    /// Path of a CA certificate on the server's own host, with which it verifies its new source
+    /// Path of a CA certificate on the server's own host, with which it verifies its new source, or
+    /// `none` [default: the one that it uses for the nodes]
     #[arg(long, value_name = "PATH")]
     replication_ca: Option<String>,
     #[command(flatten)]
@@ -195,9 +197,31 @@ impl ReplicaArgs {
             "KINGBUS_REPLICAS_PASSWORD",
             configured,
         )?;
+        let cluster = world.cluster()?;
+        if let Some(node) = cluster.nodes.first() {
+            ensure!(
+                !world.connections.as_user(login.clone()).is_denied(node),
+                "The node {node} refuses the password of '{}'. Check --replication-password-file or \
+                 KINGBUS_REPLICAS_PASSWORD.",
+                login.user
+            );
+        }
         // A node never sends the password that it has stored to another server.
         if placement.candidate && candidate_address(world, &self.server)?.is_none() {
-            world.candidate_login = Some(self.source_login(client, None, None)?);
+            let own = self.source_login(client, None, None)?;
+            // The account may be valid only from the nodes' hosts.
+            if world
+                .connections
+                .as_user(own.clone())
+                .is_denied(&cluster.source)
+            {
+                note(&format!(
+                    "warning: the source refuses the login of '{}' from this host. If KINGBUS_SOURCE_PASSWORD \
+                     is wrong, adding the candidate will fail.",
+                    own.user
+                ));
+            }
+            world.candidate_login = Some(own);
         }
         Ok(Attach {
             server: self.server.clone(),
@@ -243,12 +267,13 @@ impl ReplicaArgs {
     }
 
     fn channel(&self, login: Login) -> Result<ChannelSettings> {
-        check_password_length(&Secret::new(&*login.password))?;
-        let ca = self.replication_ca.clone();
-        ensure!(
-            ca.as_ref().is_none_or(|path| !path.is_empty()),
-            "--replication-ca is empty"
-        );
+        check_replication_password(&Secret::new(&*login.password))?;
+        let ca = match self.replication_ca.as_deref() {
+            None => Ca::Unchanged,
+            Some("") => bail!("--replication-ca is empty. To verify nothing, give `none`."),
+            Some("none") => Ca::None,
+            Some(path) => Ca::Path(path.to_owned()),
+        };
         Ok(ChannelSettings {
             login,
             ca,

@@ -7,6 +7,7 @@ use clap::{Args, Subcommand};
 use kingbus_admin_api::cluster::EventsQuery;
 use kingbus_admin_api::endpoints;
 use kingbus_admin_api::source::NewSwitch;
+use kingbus_api::failover::CheckCode;
 use kingbus_api::timeline::{EventKind, TimelineEvent};
 use serde_json::json;
 
@@ -139,12 +140,17 @@ impl SwitchoverArgs {
         note(
             "A switchover stops writes from when the source is made read-only until the new one is writable.",
         );
-        let policy_attaches = || {
-            client
-                .get(&endpoints::CANDIDATES)
-                .is_ok_and(|status| status.attaches_old_source)
+        let Ok(status) = client.get(&endpoints::CANDIDATES) else {
+            return;
         };
-        if !self.attach_old_source && policy_attaches() {
+        for candidate in &status.candidates {
+            let address = format!("{}:{}", candidate.host, candidate.port);
+            let mut warnings = candidate.warnings.iter();
+            if let Some(check) = warnings.find(|check| check.code == CheckCode::RowsDiffer) {
+                note(&format!("warning: {address}: {}", check.text));
+            }
+        }
+        if !self.attach_old_source && status.attaches_old_source {
             note(
                 "warning: the old source will not replicate. Unlike automatic failover, a switchover \
                  attaches it only with --attach-old-source",

@@ -8,11 +8,16 @@ use kingbus_source::Release;
 /// The longest password that `CHANGE REPLICATION SOURCE TO` accepts.
 const PASSWORD_BYTES_MAX: usize = 32;
 
-pub(crate) fn check_password_length(password: &Secret) -> Result<()> {
+pub(crate) fn check_replication_password(password: &Secret) -> Result<()> {
     ensure!(
         password.reveal().len() <= PASSWORD_BYTES_MAX,
         "MySQL cannot replicate with a password of over {PASSWORD_BYTES_MAX} bytes. Pass another account \
          with --replication-user. `kingbus users add` creates one on the nodes."
+    );
+    ensure!(
+        password.reveal().chars().all(|c| c.len_utf8() <= 3),
+        "MySQL cannot store an emoji, or any other character of four bytes, in a replication password. Pass \
+         another account with --replication-user."
     );
     Ok(())
 }

@@ -101,6 +101,11 @@ impl Server {
         Server::launch(directory, name, Versions::DEFAULT.source(), flags)
     }
 
+    /// The same for any version.
+    pub fn start_version_on(directory: &Path, name: &str, version: Version) -> Server {
+        Server::launch(directory, name, version, &[])
+    }
+
     fn create(directory: &Path, name: &str, version: Version, flags: &[&str]) -> Server {
         let data = directory.join("data");
         let _ = fs::remove_dir_all(&data);
