@@ -68,6 +68,8 @@ pub enum ObjectFault {
     Io(#[from] io::Error),
     #[error("this version cannot decode it")]
     Undecodable,
+    #[error("compression failed")]
+    Compression,
     #[error("the responses are truncated")]
     Truncated,
     #[error("it is corrupt after {read} of {all} bytes")]

@@ -17,6 +17,7 @@ mod location;
 mod manifests;
 mod read_failures;
 mod repair_copies;
+mod upload;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -41,6 +42,7 @@ pub use self::location::check_mounted;
 pub use self::manifests::Manifests;
 use self::read_failures::ReadFailures;
 pub use self::repair_copies::serve_repair_copies;
+pub use self::upload::Upload;
 
 /// A node tracks and serves at most this many archived files, the newest ones. Each uses about 2 kB
 /// of memory.

@@ -4,7 +4,7 @@
 use std::sync::atomic::Ordering;
 
 use kingbus_archive::{FileScanner, Manifest, ObjectKind, ObjectName, Part};
-use kingbus_archive_storage::{ArchiveError, Bucket, Download};
+use kingbus_archive_storage::{ArchiveError, Bucket, Download, Upload};
 use kingbus_mysql_port::local_dump::{LocalDumps, LocalFile};
 use kingbus_platform::metrics::counters::ARCHIVED_BYTES;
 use kingbus_platform::os::{self, timestamp};
@@ -13,7 +13,6 @@ use sha2::{Digest, Sha256};
 use tracing::info;
 
 use super::throttle::Throttle;
-use super::upload::Upload;
 use crate::archiver::error::ArchiverError;
 
 /// The name under which the status lists the archiver's dumps.
@@ -204,7 +203,7 @@ impl PartUpload {
     pub(super) async fn take(&mut self, bytes: &[u8]) -> Result<(), ArchiverError> {
         self.part.bytes += bytes.len() as u64;
         self.digest.update(bytes);
-        self.upload.take(bytes).await
+        Ok(self.upload.take(bytes).await?)
     }
 
     /// Completes the upload and reads it back, or aborts it if `written` is an error.
@@ -215,7 +214,7 @@ impl PartUpload {
         file: &Manifest,
     ) -> Result<Part, ArchiverError> {
         let finished = match written {
-            Ok(()) => self.upload.finish().await,
+            Ok(()) => self.upload.finish().await.map_err(ArchiverError::from),
             Err(error) => Err(error),
         };
         if let Err(error) = finished {

@@ -29,8 +29,6 @@ pub(super) enum ArchiverError {
     Conflict { url: String, conflict: Conflict },
     #[error("Cannot record the archive's position: {0}")]
     Position(Refusal),
-    #[error("compression failed")]
-    Compression,
     #[error("the archived copy of {file} is missing or corrupt")]
     Unverified { file: String },
 }

@@ -7,7 +7,6 @@ mod monitor;
 mod open_file;
 mod rounds;
 mod throttle;
-mod upload;
 mod verification;
 
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};

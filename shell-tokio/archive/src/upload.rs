@@ -5,13 +5,12 @@ use std::collections::VecDeque;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use kingbus_archive::ObjectName;
-use kingbus_archive_storage::blocks::{self, BLOCK_BYTES, Table};
-use kingbus_archive_storage::{Bucket, ObjectFault};
 use kingbus_platform::os;
 use object_store::{MultipartUpload, ObjectStoreExt, PutMode, PutPayloadMut};
 use tokio::task::JoinSet;
 
-use crate::archiver::error::ArchiverError;
+use crate::blocks::{self, BLOCK_BYTES, Table};
+use crate::{Bucket, ObjectFault};
 
 /// Size of one upload part. S3 allows 10,000 parts, or 80 GB of compressed binlog.
 const PART_BYTES: usize = 8 * BLOCK_BYTES;
@@ -20,7 +19,7 @@ const PART_BYTES: usize = 8 * BLOCK_BYTES;
 const BLOCKS_MAX: usize = 2;
 const PARTS_MAX: usize = 2;
 
-pub(super) struct Upload {
+pub struct Upload {
     bucket: Bucket,
     name: ObjectName,
     mode: PutMode,
@@ -29,6 +28,8 @@ pub(super) struct Upload {
     /// Blocks being compressed, each with its uncompressed length.
     packing: VecDeque<(usize, BoxFuture<'static, Option<Vec<u8>>>)>,
     table: Table,
+    /// The size of the object so far.
+    object_bytes: u64,
     /// Data not yet sent.
     part: PutPayloadMut,
     /// The multipart upload, once there is more than one part.
@@ -39,7 +40,7 @@ pub(super) struct Upload {
 impl Upload {
     /// Creates an upload. `mode` applies only to single-part objects; a multipart upload always
     /// overwrites.
-    pub(super) fn new(bucket: &Bucket, name: ObjectName, mode: PutMode) -> Upload {
+    pub fn new(bucket: &Bucket, name: ObjectName, mode: PutMode) -> Upload {
         Upload {
             bucket: bucket.clone(),
             name,
@@ -47,6 +48,7 @@ impl Upload {
             block: Vec::new(),
             packing: VecDeque::new(),
             table: Table::default(),
+            object_bytes: 0,
             part: PutPayloadMut::new(),
             parts: None,
             sending: JoinSet::new(),
@@ -54,7 +56,7 @@ impl Upload {
     }
 
     /// Appends the next bytes of the file.
-    pub(super) async fn take(&mut self, mut bytes: &[u8]) -> Result<(), ArchiverError> {
+    pub async fn take(&mut self, mut bytes: &[u8]) -> Result<(), ObjectFault> {
         while !bytes.is_empty() {
             let room = BLOCK_BYTES - self.block.len();
             let (now, later) = bytes.split_at(bytes.len().min(room));
@@ -70,7 +72,7 @@ impl Upload {
     }
 
     /// Completes the upload, after which the object exists. The caller has to read it back.
-    pub(super) async fn finish(&mut self) -> Result<(), ArchiverError> {
+    pub async fn finish(&mut self) -> Result<(), ObjectFault> {
         if !self.block.is_empty() {
             self.pack();
         }
@@ -82,11 +84,16 @@ impl Upload {
         }
         self.complete()
             .await
-            .map_err(|error| ObjectFault::from(&error).into())
+            .map_err(|error| ObjectFault::from(&error))
+    }
+
+    /// Returns the size that the finished object must have.
+    pub(crate) fn object_bytes(&self) -> u64 {
+        self.object_bytes
     }
 
     /// Aborts the upload and deletes its parts, if the storage is still reachable.
-    pub(super) async fn abort(mut self) {
+    pub async fn abort(mut self) {
         self.sending.shutdown().await;
         if let Some(parts) = &mut self.parts {
             // The original error is the one to report.
@@ -114,10 +121,10 @@ impl Upload {
     }
 
     /// Waits until at most `left` blocks are being compressed.
-    async fn packed(&mut self, left: usize) -> Result<(), ArchiverError> {
+    async fn packed(&mut self, left: usize) -> Result<(), ObjectFault> {
         while self.packing.len() > left {
             let (len, packed) = self.packing.pop_front().expect("there is one");
-            let packed = packed.await.ok_or(ArchiverError::Compression)?;
+            let packed = packed.await.ok_or(ObjectFault::Compression)?;
             self.table.add(packed.len(), len);
             self.put(packed)
                 .await
@@ -129,6 +136,7 @@ impl Upload {
     /// Appends to the current part. Some servers require all parts but the last to be the same
     /// size.
     async fn put(&mut self, bytes: Vec<u8>) -> object_store::Result<()> {
+        self.object_bytes += bytes.len() as u64;
         let mut bytes = bytes::Bytes::from(bytes);
         while !bytes.is_empty() {
             if self.part.content_length() == PART_BYTES {
