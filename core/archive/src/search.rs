@@ -71,7 +71,7 @@ impl Lookup {
 
 /// Scans one file for statements that contain a text. Case, backticks and differences in white
 /// space are ignored, because the source rewrites statements such as DROP TABLE. A table is found
-/// whether or not the text or the statement names its schema.
+/// whether or not the text or the statement names its schema, or has optional words such as `IF EXISTS`.
 #[derive(Debug)]
 pub struct TextSearch {
     pattern: Pattern,
@@ -153,15 +153,22 @@ struct Pattern {
 impl Pattern {
     fn matches(&self, statement: &str) -> bool {
         let statement = plain(statement);
+        self.is_found(&self.text, &statement)
+            || self.is_found(
+                &without_optional_words(&self.text),
+                &without_optional_words(&statement),
+            )
+    }
+
+    fn is_found(&self, text: &str, statement: &str) -> bool {
         let schema = statement
             .strip_prefix("use ")
             .and_then(|rest| rest.split_once("; "));
         let in_schema =
-            |(schema, _)| self.is_in(&without_qualifiers(&self.text, Some(schema)), &statement);
-        self.is_in(&self.text, &statement)
-            || statement.contains('.')
-                && self.is_in(&self.text, &without_qualifiers(&statement, None))
-            || self.text.contains('.') && schema.is_some_and(in_schema)
+            |(schema, _)| self.is_in(&without_qualifiers(text, Some(schema)), statement);
+        self.is_in(text, statement)
+            || statement.contains('.') && self.is_in(text, &without_qualifiers(statement, None))
+            || text.contains('.') && schema.is_some_and(in_schema)
     }
 
     fn is_in(&self, text: &str, statement: &str) -> bool {
@@ -218,6 +225,13 @@ fn plain(text: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
+fn without_optional_words(plain: &str) -> String {
+    plain
+        .replace("table if exists ", "table ")
+        .replace("database if exists ", "database ")
+        .replace("truncate table ", "truncate ")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -250,6 +264,9 @@ mod tests {
                 "use `shop`; DROP TABLE `test`.`users`",
                 false,
             ),
+            ("DROP TABLE t", "DROP TABLE IF EXISTS `t` /* x */", true),
+            ("TRUNCATE TABLE t", "use `d`; truncate t", true),
+            ("TRUNCATE TABLE", "use `d`; TRUNCATE TABLE t", true),
             ("id = 1", "DELETE FROM t WHERE id = 12", false),
         ] {
             let pattern = TextSearch::new(text).whole_words(true).pattern;
