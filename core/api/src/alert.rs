@@ -195,6 +195,16 @@ kinds! {
     CandidateDiffers: Cluster since SIXTH,
     /// The source was promoted although its rows were known to differ.
     SourceDiffers: Cluster since SIXTH,
+    /// The newest backup cannot be rolled forward to the end of the binlog.
+    RecoveryGap: Cluster since SIXTH,
+    /// Binlog is kept beyond `archive.keep_for`, because an old backup needs it.
+    ExpiryBlocked: Cluster since SIXTH,
+    /// There is no usable backup within `archive.backup_interval`.
+    BackupOverdue: Cluster since SIXTH,
+    /// No drill has succeeded within `archive.drill_interval`.
+    DrillOverdue: Cluster since SIXTH,
+    /// The last drill has failed, or has found a difference.
+    DrillFailed: Cluster since SIXTH,
 }
 
 impl Kind {

@@ -379,6 +379,38 @@ impl Kind {
                 "Run `kingbus verify` against the leader. If no node has the file, restore the object from \
                  the bucket's versions, or take a new backup and delete the file's remaining objects.",
             ),
+            Kind::RecoveryGap => (
+                "recovery-gap",
+                Warning,
+                "A restore may not reach the latest transactions.",
+                "Run `kingbus backup create`. `kingbus backup list` shows which older backups are usable.",
+            ),
+            Kind::ExpiryBlocked => (
+                "expiry-blocked",
+                Warning,
+                "The archive grows until a newer backup replaces that one.",
+                "Run `kingbus backup create`, or `kingbus backup drill` if the newest one has a caveat. \
+                 To give up the old one, run `kingbus backup remove NAME`.",
+            ),
+            Kind::BackupOverdue => (
+                "backup-overdue",
+                Warning,
+                "A restore has more binlog to apply, or no backup to start from.",
+                "Check the job that runs `kingbus backup create`.",
+            ),
+            Kind::DrillOverdue => (
+                "drill-overdue",
+                Warning,
+                "Nothing has shown recently that the backups can be restored.",
+                "Run `kingbus backup drill` with an empty server.",
+            ),
+            Kind::DrillFailed => (
+                "drill-failed",
+                Warning,
+                "A restore from that backup may fail, or end with other rows than the source has.",
+                "Correct the cause, or take a new backup. Then run `kingbus backup drill` with an empty \
+                 server.",
+            ),
             Kind::QueryServerUnhealthy => (
                 "query-server-unhealthy",
                 Warning,

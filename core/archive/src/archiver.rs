@@ -6,7 +6,7 @@
 
 use kingbus_base::backoff::Backoff;
 
-use super::{Contents, LogState, ObjectKind, ObjectName, Round};
+use super::{Contents, LogState, ObjectKind, ObjectName, Recovery, Round};
 
 /// Delay after a failed round. It doubles up to the limit while an upload keeps failing, since each
 /// attempt transfers the file again.
@@ -37,9 +37,9 @@ pub struct Archiver {
 /// A reason to delete objects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cleanup {
-    /// The files are older than `archive.keep_for`.
+    /// The backups and files are older than `archive.keep_for`.
     Expired,
-    /// A later upload has replaced the objects.
+    /// A later upload has replaced the objects, or theirs has never finished.
     Superseded,
 }
 
@@ -135,14 +135,23 @@ impl Archiver {
         (keep_s, unix_s): (Option<u64>, u64),
         now_ms: u64,
     ) -> Vec<ObjectName> {
+        let recovery = Recovery::new(contents, Some(log));
         let names = match (cleanup, keep_s) {
             _ if now_ms < self.deletes_from_ms[cleanup as usize] => Vec::new(),
-            (Cleanup::Superseded, _) => contents.garbage(),
+            (Cleanup::Superseded, _) => {
+                [contents.garbage(), recovery.garbage(keep_s, unix_s)].concat()
+            }
             (Cleanup::Expired, None) => Vec::new(),
             (Cleanup::Expired, Some(keep_s)) => {
-                let expired = contents.closed().expired(&log.start, unix_s, keep_s);
-                let range = expired.first().zip(expired.last());
-                range.map_or_else(Vec::new, |(from, to)| contents.objects_through(from, to))
+                // A backup goes before its binlog, so that a failure leaves none that looks usable.
+                let backups = recovery.expired_backups(keep_s, unix_s).into_iter();
+                let mut names =
+                    Vec::from_iter(backups.flat_map(|name| contents.objects_of_backup(name)));
+                let files = recovery.expired_files(keep_s, unix_s);
+                if let Some((from, to)) = files.first().zip(files.last()) {
+                    names.extend(contents.objects_through(from, to));
+                }
+                names
             }
         };
         for name in &names {
@@ -164,7 +173,7 @@ fn assert_deletable(name: &ObjectName, cleanup: Cleanup, contents: &Contents, lo
     );
     match cleanup {
         Cleanup::Expired => assert!(
-            log.start.starts_after(&name.file),
+            !name.is_binlog() || log.start.starts_after(&name.file),
             "a file that the nodes still have does not expire: {name}"
         ),
         Cleanup::Superseded => {
@@ -172,8 +181,8 @@ fn assert_deletable(name: &ObjectName, cleanup: Cleanup, contents: &Contents, lo
                 !matches!(
                     name.kind,
                     ObjectKind::Manifest | ObjectKind::Plain | ObjectKind::Encrypted
-                ),
-                "a closed file is never superseded: {name}"
+                ) && contents.backups().get(&name.file).is_none(),
+                "a closed file or a finished backup is never superseded: {name}"
             );
             let manifest = contents.all().get(&name.file);
             let is_in_use = manifest.is_some_and(|manifest| {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_source::number;
 
+use super::backups::{self, Backup, Backups, Drill, Recovery};
 use super::{
     Inventory, LogState, Manifest, Object, ObjectKind, ObjectName, Objects, RetainedStart,
 };
@@ -19,6 +20,8 @@ const PARTIALS_KEPT: usize = 2;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ManifestRead {
     Valid(Arc<Manifest>),
+    Backup(Arc<Backup>),
+    Drill(Arc<Drill>),
     /// It is not JSON, or it is an invalid manifest. The text is the reason.
     Corrupt(String),
     /// It may be intact, but it has a newer format or the storage denies access to it.
@@ -35,6 +38,24 @@ pub struct Corruption {
     pub object: ObjectName,
     /// The reason, if the object exists.
     pub reason: Option<String>,
+}
+
+impl Corruption {
+    /// Checks that an object is listed, with this size if one is known.
+    pub(crate) fn of_size(
+        objects: &Objects,
+        object: ObjectName,
+        expected: Option<u64>,
+    ) -> Option<Corruption> {
+        let reason = match (objects.get(&object), expected) {
+            (None, _) => None,
+            (Some(Object { bytes, .. }), Some(expected)) if *bytes != expected => {
+                Some(format!("it has {bytes} bytes instead of {expected}"))
+            }
+            (Some(_), _) => return None,
+        };
+        Some(Corruption { object, reason })
+    }
 }
 
 impl fmt::Display for Corruption {
@@ -72,17 +93,28 @@ pub struct Contents {
     /// The files whose manifest is cold, and whose data exists.
     cold: BTreeSet<String>,
     recoverable: Option<Recoverable>,
+    backups: Backups,
+    /// When the newest object was written, in Unix seconds.
+    written_s: u64,
 }
 
 impl Contents {
     /// Returns the manifests that have to be read. Those of a file that has since been closed do
-    /// not.
+    /// not, and neither does the start of a backup that has finished.
     pub fn manifests_among(objects: &Objects) -> impl Iterator<Item = (&ObjectName, &Object)> {
         objects.iter().filter(|(name, _)| match name.kind {
             ObjectKind::PartialManifest(_) => {
                 !objects.contains_key(&ObjectName::new(&name.file, ObjectKind::Manifest))
             }
-            kind => kind == ObjectKind::Manifest,
+            ObjectKind::Started => {
+                !objects.contains_key(&ObjectName::new(&name.file, ObjectKind::Backup))
+            }
+            ObjectKind::Manifest | ObjectKind::Backup | ObjectKind::Drill => true,
+            ObjectKind::Plain
+            | ObjectKind::Encrypted
+            | ObjectKind::Part(_)
+            | ObjectKind::Schemas(_)
+            | ObjectKind::Piece(_) => false,
         })
     }
 
@@ -92,13 +124,16 @@ impl Contents {
         manifests: impl IntoIterator<Item = (&'a ObjectName, &'a ManifestRead)>,
         unreadable: &BTreeSet<ObjectName>,
     ) -> Contents {
+        let written_us = objects.values().map(|object| object.written_us).max();
         let mut contents = Contents {
             objects,
+            written_s: written_us.unwrap_or(0) / 1_000_000,
             ..Contents::default()
         };
         let (mut closed, mut partials) = (Vec::new(), Vec::new());
         for (name, read) in manifests {
             match read {
+                _ if !name.is_binlog() => contents.backups.add(name, read, &contents.objects),
                 ManifestRead::Valid(file) if file.is_partial() => partials.push(file.clone()),
                 ManifestRead::Valid(file) => {
                     let found = contents.corruption_in(file, unreadable);
@@ -118,9 +153,13 @@ impl Contents {
                     let file = contents.has_data_of(name).then(|| name.file.clone());
                     contents.cold.extend(file);
                 }
-                ManifestRead::Corrupt(_) | ManifestRead::Foreign => {}
+                ManifestRead::Backup(_)
+                | ManifestRead::Drill(_)
+                | ManifestRead::Corrupt(_)
+                | ManifestRead::Foreign => {}
             }
         }
+        contents.backups.sort();
         contents.closed = Arc::new(Inventory::new(closed.clone()));
         closed.extend(contents.select_partials(partials, unreadable));
         contents.all = Inventory::new(closed);
@@ -139,7 +178,21 @@ impl Contents {
         &self.all
     }
 
-    /// Whether the storage has nothing that kingbus wrote.
+    pub fn backups(&self) -> &Backups {
+        &self.backups
+    }
+
+    /// Lists a backup's objects in the order in which to delete them.
+    pub fn objects_of_backup(&self, name: &str) -> Vec<ObjectName> {
+        backups::objects_of(name, &self.objects)
+    }
+
+    /// Returns the time as far as the storage's clock confirms it, so that one wrong clock deletes nothing.
+    pub(super) fn time_s(&self, unix_s: u64) -> u64 {
+        unix_s.min(self.written_s)
+    }
+
+    /// Whether the storage has no binlog that kingbus wrote.
     pub fn is_empty(&self) -> bool {
         self.all.files().is_empty() && self.corruption.is_empty() && self.inaccessible.is_empty()
     }
@@ -158,8 +211,8 @@ impl Contents {
         keep_s: Option<u64>,
         unix_s: u64,
     ) -> Vec<&Corruption> {
-        let expired =
-            keep_s.and_then(|keep_s| self.closed.expired(&log.start, unix_s, keep_s).last());
+        let recovery = Recovery::new(self, Some(log));
+        let expired = keep_s.and_then(|keep_s| recovery.expired_files(keep_s, unix_s).last());
         let is_reported = |one: &&Corruption| {
             (log.is_leader || one.reason.is_some())
                 && expired.is_none_or(|last| number(&one.object.file) > number(&last.name))
@@ -286,15 +339,11 @@ impl Contents {
 
     fn corruption_in(&self, file: &Manifest, bad: &BTreeSet<ObjectName>) -> Option<Corruption> {
         file.objects().find_map(|(object, expected)| {
-            let reason = match (self.objects.get(&object), expected) {
-                (None, _) => None,
-                (Some(Object { bytes, .. }), Some(expected)) if *bytes != expected => {
-                    Some(format!("it has {bytes} bytes instead of {expected}"))
-                }
-                (Some(_), _) if bad.contains(&object) => Some("checksum mismatch".to_owned()),
-                (Some(_), _) => return None,
-            };
-            Some(Corruption { object, reason })
+            Corruption::of_size(&self.objects, object.clone(), expected).or_else(|| {
+                let reason = Some("checksum mismatch".to_owned());
+                bad.contains(&object)
+                    .then_some(Corruption { object, reason })
+            })
         })
     }
 

@@ -98,6 +98,10 @@ impl Storage {
         ObjectName::parse(text).expect("an object name")
     }
 
+    pub(crate) fn set_clock_s(&mut self, seconds: u64) {
+        self.now_us = seconds * 1_000_000;
+    }
+
     pub(crate) fn close(&mut self, n: u64) {
         self.add(manifest(n));
     }

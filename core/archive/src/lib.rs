@@ -16,6 +16,7 @@
 
 mod archiver;
 mod backlog;
+mod backups;
 mod contents;
 pub mod error;
 mod excerpt;
@@ -38,6 +39,10 @@ mod verifier;
 
 pub use self::archiver::{Archiver, Cleanup};
 pub use self::backlog::{Backlog, BacklogMonitor, Notice};
+pub use self::backups::{
+    Backup, BackupPolicy, BackupState, Backups, Drill, DrillResult, ListedBackup, Method, Recovery,
+    Window,
+};
 pub use self::contents::{Contents, Corruption, ManifestRead, Recoverable};
 pub use self::excerpt::{Bound, Excerpt};
 pub use self::file_scanner::FileScanner;

@@ -63,7 +63,7 @@ pub struct Manifest {
     pub archived_s: u64,
 }
 
-/// An object with a range of the open file, or with the schema history.
+/// An object with a range of the open file or of a backup, or with the schema history.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Part {
     /// The ID in the object's name.
@@ -73,7 +73,7 @@ pub struct Part {
     pub sha256: String,
     /// The size of the object.
     pub object_bytes: u64,
-    /// The binlog position at which the range ends.
+    /// The binlog position or offset at which the range ends.
     pub end: u64,
 }
 

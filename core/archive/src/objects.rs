@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// The name of an object that belongs to a binlog file.
+/// The name of an object that belongs to a binlog file, a backup or a drill.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ObjectName {
     pub file: String,
@@ -27,6 +27,14 @@ pub enum ObjectKind {
     Part(u32),
     /// `NAME.ID.schemas`: the schema history that covers the file.
     Schemas(u32),
+    /// `NAME.backup`: the manifest of a backup. Its objects are deleted in this order.
+    Backup,
+    /// `NAME.NUMBER.piece`: a range of a backup.
+    Piece(u32),
+    /// `NAME.started`: what was known of a backup at its start.
+    Started,
+    /// `NAME.drill`: the record of a drill.
+    Drill,
 }
 
 /// An object as the storage lists it. Any change to the object changes this value.
@@ -63,6 +71,10 @@ impl ObjectName {
             "partial" => with_id(ObjectKind::PartialManifest)?,
             "part" => with_id(ObjectKind::Part)?,
             "schemas" => with_id(ObjectKind::Schemas)?,
+            "backup" => (stem, ObjectKind::Backup),
+            "piece" => with_id(ObjectKind::Piece)?,
+            "started" => (stem, ObjectKind::Started),
+            "drill" => (stem, ObjectKind::Drill),
             _ => return None,
         };
         Some(ObjectName::new(file, kind)).filter(|parsed| parsed.to_string() == name)
@@ -71,8 +83,13 @@ impl ObjectName {
     pub fn is_manifest(&self) -> bool {
         matches!(
             self.kind,
-            ObjectKind::Manifest | ObjectKind::PartialManifest(_)
+            ObjectKind::Manifest | ObjectKind::PartialManifest(_) | ObjectKind::Backup
         )
+    }
+
+    /// Whether it belongs to a binlog file.
+    pub fn is_binlog(&self) -> bool {
+        self.kind < ObjectKind::Backup
     }
 
     /// Returns the name that encryption binds the object's blocks to.
@@ -94,6 +111,10 @@ impl fmt::Display for ObjectName {
             ObjectKind::PartialManifest(id) => write!(f, "{file}.{id:08x}.partial"),
             ObjectKind::Part(id) => write!(f, "{file}.{id:08x}.part"),
             ObjectKind::Schemas(id) => write!(f, "{file}.{id:08x}.schemas"),
+            ObjectKind::Backup => write!(f, "{file}.backup"),
+            ObjectKind::Piece(number) => write!(f, "{file}.{number:08x}.piece"),
+            ObjectKind::Started => write!(f, "{file}.started"),
+            ObjectKind::Drill => write!(f, "{file}.drill"),
         }
     }
 }
@@ -110,7 +131,11 @@ mod tests {
                 let name = ObjectName::new(file, kind);
                 assert_eq!(ObjectName::parse(&name.to_string()), Some(name));
             }
-            for kind in [PartialManifest(1), Part(u32::MAX), Schemas(0)] {
+            let later = [Backup, Piece(2), Started, Drill];
+            for kind in [PartialManifest(1), Part(u32::MAX), Schemas(0)]
+                .into_iter()
+                .chain(later)
+            {
                 let name = ObjectName::new(file, kind);
                 let text = name.to_string();
                 assert_eq!(ObjectName::parse(&text), Some(name));

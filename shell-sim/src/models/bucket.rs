@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use kingbus_archive::{Contents, Manifest, ManifestRead, Object, ObjectKind, ObjectName};
+use kingbus_archive::{Backup, Contents, Manifest, ManifestRead, Object, ObjectKind, ObjectName};
 use kingbus_binlog::gtid::GtidSet;
 
 use crate::rng::Rng;
@@ -20,6 +20,8 @@ const FOREIGN: [&str; 3] = ["backup.1.json", "backup.1.zst", "dump.sql.2.zst"];
 pub enum Body {
     Data(GtidSet),
     Manifest(Arc<Manifest>),
+    /// Any object of a backup.
+    Backup(Arc<Backup>),
     Foreign,
 }
 
@@ -103,6 +105,7 @@ impl Bucket {
                 archived_s: stored.listed.written_us / 1_000_000,
                 ..Manifest::clone(file)
             })),
+            Body::Backup(backup) => ManifestRead::Backup(backup.clone()),
             Body::Data(_) | Body::Foreign => ManifestRead::Foreign,
         };
         let manifests: BTreeMap<_, _> = Contents::manifests_among(&objects)
@@ -121,7 +124,7 @@ impl Bucket {
         for (name, _) in file.objects() {
             match self.objects.get(&name).filter(|one| one.is_sound)?.body {
                 Body::Data(ref gtids) => all.union(gtids),
-                Body::Manifest(_) | Body::Foreign => return None,
+                Body::Manifest(_) | Body::Backup(_) | Body::Foreign => return None,
             }
         }
         Some(all)
@@ -136,6 +139,18 @@ impl Bucket {
             }
         }
         all
+    }
+
+    /// Returns the backups that have their manifest and their data.
+    pub fn backups(&self) -> impl Iterator<Item = &Backup> {
+        self.objects
+            .iter()
+            .filter_map(|(name, stored)| match &stored.body {
+                Body::Backup(backup) if name.kind == ObjectKind::Backup => self
+                    .is_sound(&backup.object(ObjectKind::Piece(0)))
+                    .then_some(&**backup),
+                Body::Backup(_) | Body::Data(_) | Body::Manifest(_) | Body::Foreign => None,
+            })
     }
 
     /// Returns the transactions in the corrupt objects that look intact in a listing.

@@ -101,10 +101,15 @@ impl Bucket {
 
     /// Fails if the file is encrypted with a key that is not configured.
     pub fn check_key(&self, file: &Manifest) -> Result<(), ArchiveError> {
+        self.check_key_of(&file.name, file.key.as_ref())
+    }
+
+    /// The same for anything that is encrypted with the key of this fingerprint.
+    pub fn check_key_of(&self, name: &str, key: Option<&String>) -> Result<(), ArchiveError> {
         let mut known = self.settings.keys.iter().map(|key| key.fingerprint());
-        match &file.key {
+        match key {
             Some(needed) if known.all(|key| key != *needed) => Err(self.failed(
-                format_args!("decrypt {}", file.name),
+                format_args!("decrypt {name}"),
                 ObjectFault::UnknownKey {
                     needed: needed.to_string(),
                 },

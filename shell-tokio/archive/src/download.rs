@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use futures_util::stream::{self, BoxStream};
 use futures_util::{FutureExt, StreamExt};
-use kingbus_archive::{Manifest, ObjectKind, ObjectName, Part};
+use kingbus_archive::{Backup, Manifest, ObjectKind, ObjectName, Part};
 use kingbus_base::buffers::CHUNK_BYTES_MAX;
 use kingbus_platform::metrics::counters::{ARCHIVE_READ_BYTES, ARCHIVE_READERS};
 use kingbus_platform::metrics::gauge::CountGuard;
@@ -36,7 +36,7 @@ const DIRECTORY_BYTES: u64 = 1 << 20;
 /// Downloads one file block by block.
 pub struct Download {
     current: ObjectReader,
-    /// The remaining parts of an open file, the last one first.
+    /// The remaining parts of an open file or pieces of a backup, the last one first.
     later: Vec<ObjectReader>,
     _counted: CountGuard<'static>,
 }
@@ -61,8 +61,15 @@ impl Download {
         let mut later: Vec<_> = parts
             .map(|part| ObjectReader::of_part(bucket, file, ObjectKind::Part(part.id), part))
             .collect();
-        let whole =
-            || ObjectReader::new(bucket, file, file.data_object(), file.bytes, &file.sha256);
+        let whole = || {
+            ObjectReader::new(
+                bucket,
+                file.key.is_some(),
+                file.data_object(),
+                file.bytes,
+                &file.sha256,
+            )
+        };
         Ok(Download {
             current: later.pop().unwrap_or_else(whole),
             later,
@@ -81,6 +88,27 @@ impl Download {
         Ok(Download {
             current: ObjectReader::of_part(bucket, file, kind, part),
             later: Vec::new(),
+            _counted: CountGuard::new(&ARCHIVE_READERS),
+        })
+    }
+
+    /// Creates a download of a backup that verifies the SHA-256 at the end of each piece.
+    pub fn of_backup(bucket: &Bucket, backup: &Backup) -> Result<Download, ArchiveError> {
+        bucket.check_key_of(&backup.name, backup.key.as_ref())?;
+        let reader = |piece: &Part| {
+            let name = backup.object(ObjectKind::Piece(piece.id));
+            ObjectReader::new(
+                bucket,
+                backup.key.is_some(),
+                name,
+                piece.bytes,
+                &piece.sha256,
+            )
+        };
+        let mut later: Vec<_> = backup.pieces.iter().rev().map(reader).collect();
+        Ok(Download {
+            current: later.pop().expect("a finished backup has a piece"),
+            later,
             _counted: CountGuard::new(&ARCHIVE_READERS),
         })
     }
@@ -152,11 +180,17 @@ struct ObjectReader {
 }
 
 impl ObjectReader {
-    fn new(bucket: &Bucket, file: &Manifest, name: ObjectName, bytes: u64, sha256: &str) -> Self {
+    fn new(
+        bucket: &Bucket,
+        is_encrypted: bool,
+        name: ObjectName,
+        bytes: u64,
+        sha256: &str,
+    ) -> Self {
         ObjectReader {
             bucket: bucket.clone(),
             name: Arc::new(name),
-            is_encrypted: file.key.is_some(),
+            is_encrypted,
             expected: (bytes, sha256.to_owned()),
             size: None,
             received: 0,
@@ -171,7 +205,7 @@ impl ObjectReader {
 
     fn of_part(bucket: &Bucket, file: &Manifest, kind: ObjectKind, part: &Part) -> Self {
         let name = ObjectName::new(&file.name, kind);
-        ObjectReader::new(bucket, file, name, part.bytes, &part.sha256)
+        ObjectReader::new(bucket, file.key.is_some(), name, part.bytes, &part.sha256)
     }
 
     async fn next(&mut self) -> Result<Option<Vec<u8>>, ArchiveError> {

@@ -1,4 +1,4 @@
-//! Reads the archive: the binlog files in object storage. `archiver` writes it. See
+//! Reads and writes the archive: the binlog files and backups in object storage. See
 //! docs/internals/archive.md.
 //!
 //! ```text
@@ -6,6 +6,7 @@
 //! each node   Archive: the manifests ──> archive dump ──> Download ──> Replay ──> client
 //! ```
 
+mod backups;
 pub mod blocks;
 pub mod bucket;
 mod credentials;
@@ -35,6 +36,7 @@ use kingbus_store::node::handle::{NODE_UNRESPONSIVE, NodeHandle};
 use kingbus_store::node::subscriptions::Subscription;
 use tokio::sync::watch::Receiver;
 
+pub use self::backups::BackupUpload;
 pub use self::bucket::Bucket;
 pub use self::download::Download;
 pub use self::error::{ArchiveError, ObjectFault};

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::Bucket;
 use super::bucket::is_cold;
-use crate::{ArchiveError, ObjectFault};
+use crate::{ArchiveError, ObjectFault, backups};
 
 /// Maximum number of concurrent manifest fetches.
 const FETCHES_MAX: usize = 32;
@@ -42,8 +42,8 @@ struct Cached {
 }
 
 impl Manifests {
-    /// Lists the storage and fetches the changed manifests of the newest `files_max` files.
-    /// Manifests fetched before an error stay cached.
+    /// Lists the storage and fetches the changed manifests of the newest `files_max` files,
+    /// and of all backups. Manifests fetched before an error stay cached.
     pub async fn update(
         &mut self,
         bucket: &Bucket,
@@ -69,9 +69,10 @@ impl Manifests {
         all: &Objects,
         max: usize,
     ) -> Result<bool, ArchiveError> {
-        let mut listed: Vec<_> = Contents::manifests_among(all).collect();
-        listed.sort_by_cached_key(|(name, _)| number(&name.file));
-        let listed: BTreeMap<_, _> = listed.into_iter().rev().take(max).collect();
+        let (mut files, backups): (Vec<_>, Vec<_>) =
+            Contents::manifests_among(all).partition(|(name, _)| name.is_binlog());
+        files.sort_by_cached_key(|(name, _)| number(&name.file));
+        let listed: BTreeMap<_, _> = files.into_iter().rev().take(max).chain(backups).collect();
         let now = Instant::now();
         self.0.retain(|name, cached| {
             listed.get(name) == Some(&&cached.object) && cached.expires.is_none_or(|at| now < at)
@@ -116,7 +117,11 @@ impl Manifests {
     }
 }
 
-async fn read(bucket: &Bucket, name: &ObjectName, archived_s: u64) -> Result<ManifestRead, Error> {
+pub(crate) async fn read(
+    bucket: &Bucket,
+    name: &ObjectName,
+    archived_s: u64,
+) -> Result<ManifestRead, Error> {
     let got = bucket.store.get(&bucket.path(name)).await?;
     if got.meta.size > MANIFEST_BYTES_MAX {
         return Ok(ManifestRead::Foreign);
@@ -139,13 +144,17 @@ fn parse(text: &[u8], name: &ObjectName, archived_s: u64) -> ManifestRead {
         Ok(json) => json,
         Err(error) => return ManifestRead::Corrupt(error.to_string()),
     };
-    if KEYS.iter().filter(|key| json.get(key).is_some()).count() < KEYS.len() / 2 {
+    let keys = KEYS.iter().filter(|key| json.get(key).is_some()).count();
+    if name.is_binlog() && keys < KEYS.len() / 2 {
         return ManifestRead::Foreign;
     }
     if let Some(format) = json["format"].as_u64().filter(|n| *n != u64::from(FORMAT)) {
         return ManifestRead::Inaccessible(format!(
             "it has format {format}, which needs a newer version of kingbus"
         ));
+    }
+    if !name.is_binlog() {
+        return backups::parse(json, name).unwrap_or_else(ManifestRead::Corrupt);
     }
     let file = serde_json::from_slice::<Manifest>(text).map_err(|error| error.to_string());
     let unix_us = |text: &Option<String>| timestamp::parse(text.as_deref()?).ok();
@@ -177,7 +186,9 @@ impl Bucket {
         match read.map_err(|error| self.read_error(&name, &error))? {
             ManifestRead::Valid(stored) if stored.sha256 == file.sha256 => Ok(()),
             ManifestRead::Valid(_) => Err(failed(ObjectFault::OtherBinlog)),
-            ManifestRead::Foreign => Err(failed(ObjectFault::Foreign)),
+            ManifestRead::Backup(_) | ManifestRead::Drill(_) | ManifestRead::Foreign => {
+                Err(failed(ObjectFault::Foreign))
+            }
             ManifestRead::Corrupt(why) => Err(failed(ObjectFault::StoredCorrupt { why })),
             ManifestRead::Inaccessible(reason) | ManifestRead::Cold(reason) => {
                 Err(ArchiveError::InaccessibleManifest { reason })

@@ -1,0 +1,131 @@
+//! Lists the base backups in an archive.
+//!
+//! ```text
+//! NAME.started ──> NAME.00000000.piece, NAME.00000001.piece, ... ──> NAME.backup
+//! ```
+//!
+//! A backup exists once its manifest does. The first object keeps its binlog from expiring in the meantime,
+//! and shows that the pieces are ours if it never finishes.
+
+mod formats;
+mod recovery;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+
+use kingbus_binlog::gtid::GtidSet;
+
+pub use self::formats::{Backup, Drill, DrillResult, Method};
+pub use self::recovery::{BackupPolicy, BackupState, Recovery, Window};
+use crate::{Corruption, ManifestRead, ObjectKind, ObjectName, Objects};
+
+/// The backups and drills of one listing, oldest first.
+#[derive(Clone, Debug, Default)]
+pub struct Backups {
+    finished: Vec<ListedBackup>,
+    unfinished: Vec<ListedBackup>,
+    /// The manifests that cannot be read, each with the reason.
+    unreadable: Vec<(ObjectName, String)>,
+    drills: Vec<Arc<Drill>>,
+}
+
+#[derive(Clone, Debug)]
+pub struct ListedBackup {
+    pub backup: Arc<Backup>,
+    /// When its last object was written, in Unix seconds by the storage's clock.
+    pub written_s: u64,
+    /// Its first piece that is missing or has the wrong size.
+    pub corruption: Option<Corruption>,
+}
+
+impl Backups {
+    pub(crate) fn add(&mut self, name: &ObjectName, read: &ManifestRead, objects: &Objects) {
+        match read {
+            ManifestRead::Backup(backup) => {
+                let own = objects_of(&backup.name, objects);
+                let written_us = own.iter().map(|name| objects[name].written_us).max();
+                let listed = ListedBackup {
+                    backup: backup.clone(),
+                    written_s: written_us.unwrap_or(0) / 1_000_000,
+                    corruption: corruption_in(backup, objects),
+                };
+                if name.kind == ObjectKind::Backup {
+                    self.finished.push(listed);
+                } else {
+                    self.unfinished.push(listed);
+                }
+            }
+            ManifestRead::Drill(drill) => self.drills.push(drill.clone()),
+            ManifestRead::Corrupt(reason)
+            | ManifestRead::Inaccessible(reason)
+            | ManifestRead::Cold(reason) => {
+                // Any other is another program's, or only informs.
+                let started = ObjectName::new(&name.file, ObjectKind::Started);
+                if name.kind == ObjectKind::Backup && objects.contains_key(&started) {
+                    self.unreadable.push((name.clone(), reason.clone()));
+                }
+            }
+            ManifestRead::Valid(_) | ManifestRead::Foreign => {}
+        }
+    }
+
+    pub(crate) fn sort(&mut self) {
+        self.finished
+            .sort_by_key(|listed| (listed.backup.gtids.count(), listed.written_s));
+        self.drills.sort_by_key(|drill| drill.ended_s);
+    }
+
+    /// Returns the backups in the order of their GTIDs.
+    pub fn finished(&self) -> &[ListedBackup] {
+        &self.finished
+    }
+
+    /// Returns those that are running, or were interrupted.
+    pub fn unfinished(&self) -> &[ListedBackup] {
+        &self.unfinished
+    }
+
+    pub fn unreadable(&self) -> &[(ObjectName, String)] {
+        &self.unreadable
+    }
+
+    pub fn get(&self, name: &str) -> Option<&ListedBackup> {
+        self.finished.iter().find(|one| one.backup.name == name)
+    }
+
+    /// Returns the intact backups that have nothing after `target`, newest first.
+    pub fn before(&self, target: &GtidSet) -> impl Iterator<Item = &Arc<Backup>> {
+        let intact = self.finished.iter().filter(|one| one.corruption.is_none());
+        intact
+            .rev()
+            .map(|listed| &listed.backup)
+            .filter(|backup| target.contains_set(&backup.gtids))
+    }
+
+    pub fn last_drill(&self) -> Option<&Arc<Drill>> {
+        self.drills.last()
+    }
+
+    pub fn last_drill_of(&self, backup: &Backup) -> Option<&Arc<Drill>> {
+        self.drills.iter().rfind(|one| one.backup == backup.name)
+    }
+}
+
+/// Lists a backup's objects in the order in which to delete them. Without its manifest, the rest does not
+/// look whole.
+pub(crate) fn objects_of(backup: &str, objects: &Objects) -> Vec<ObjectName> {
+    let [first, last] =
+        [ObjectKind::Backup, ObjectKind::Started].map(|kind| ObjectName::new(backup, kind));
+    objects
+        .range(first..=last)
+        .map(|(name, _)| name.clone())
+        .collect()
+}
+
+fn corruption_in(backup: &Backup, objects: &Objects) -> Option<Corruption> {
+    backup.pieces.iter().find_map(|piece| {
+        let object = backup.object(ObjectKind::Piece(piece.id));
+        Corruption::of_size(objects, object, Some(piece.object_bytes))
+    })
+}

@@ -1,0 +1,272 @@
+//! Relates the backups to the binlog: when a restore is possible, what expires, and what needs attention.
+
+use std::sync::Arc;
+
+use kingbus_api::alert::Kind;
+use kingbus_binlog::gtid::GtidSet;
+
+use super::{Backups, DrillResult, ListedBackup};
+use crate::{Contents, Corruption, LogState, Manifest, ObjectKind, ObjectName};
+
+/// An unfinished backup is deleted once nothing has been added to it for this long.
+const ABANDONED_S: u64 = 86_400;
+
+/// The records of older drills are deleted.
+const DRILLS_KEPT: usize = 100;
+
+/// The backups of an archive, and the binlog that can be applied to them.
+pub struct Recovery<'a> {
+    contents: &'a Contents,
+    backups: &'a Backups,
+    /// Without a node, only the archive counts.
+    log: Option<&'a LogState>,
+    /// The transactions that a backup must have, because no binlog does.
+    required: GtidSet,
+}
+
+/// Whether a backup can be rolled forward to the end of the binlog.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum BackupState<'a> {
+    Usable,
+    Corrupt(&'a Corruption),
+    /// Neither it nor the binlog has these transactions.
+    Gap(GtidSet),
+    /// It has transactions that the cluster does not.
+    Unrelated,
+}
+
+/// The times to which a server can be restored from the archive, in Unix seconds. The nodes have the
+/// binlog after it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Window {
+    pub from_s: u64,
+    pub to_s: u64,
+}
+
+/// The configured times, in seconds.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct BackupPolicy {
+    pub keep_s: Option<u64>,
+    pub backup_interval_s: Option<u64>,
+    pub drill_interval_s: Option<u64>,
+}
+
+impl<'a> Recovery<'a> {
+    pub fn new(contents: &'a Contents, log: Option<&'a LogState>) -> Recovery<'a> {
+        let required = match (log, contents.recoverable()) {
+            (Some(log), Some(range)) => log.start.purged.minus(&range.gtids),
+            (Some(log), None) => log.start.purged.clone(),
+            (None, Some(range)) => range.before.clone(),
+            (None, None) => GtidSet::new(),
+        };
+        Recovery {
+            contents,
+            backups: contents.backups(),
+            log,
+            required,
+        }
+    }
+
+    pub fn state<'b>(&self, listed: &'b ListedBackup) -> BackupState<'b> {
+        let gtids = &listed.backup.gtids;
+        let missing = self.required.minus(gtids);
+        if let Some(corruption) = &listed.corruption {
+            BackupState::Corrupt(corruption)
+        } else if !missing.is_empty() {
+            BackupState::Gap(missing)
+        } else if self
+            .log
+            .is_some_and(|log| !log.executed.contains_set(gtids))
+        {
+            BackupState::Unrelated
+        } else {
+            BackupState::Usable
+        }
+    }
+
+    /// Returns the usable backups, oldest first.
+    pub fn usable(&self) -> impl DoubleEndedIterator<Item = &'a ListedBackup> {
+        let all = self.backups.finished().iter();
+        all.filter(|listed| self.state(listed) == BackupState::Usable)
+    }
+
+    pub fn window(&self) -> Option<Window> {
+        let times: Vec<u64> = self.usable().map(|listed| listed.backup.taken_s).collect();
+        let commits_us = self.contents.recoverable().and_then(|one| one.commits_us);
+        let last_commit_s = commits_us.map_or(0, |(_, last_us)| last_us / 1_000_000);
+        Some(Window {
+            from_s: *times.iter().min()?,
+            to_s: last_commit_s.max(*times.iter().max()?),
+        })
+    }
+
+    /// Returns when the newest usable backup was taken.
+    pub fn last_backup_s(&self) -> Option<u64> {
+        self.usable().map(|listed| listed.backup.taken_s).max()
+    }
+
+    /// Returns when a drill last found a restored backup equal to the source.
+    pub fn last_equal_drill_s(&self) -> Option<u64> {
+        let mut drills = self.backups.drills.iter();
+        let equal = drills.rfind(|drill| drill.result == DrillResult::Equal);
+        equal.map(|drill| drill.ended_s)
+    }
+
+    /// Returns the names of the backups to delete: those that are older than `keep_s`, and are corrupt or have
+    /// a good successor.
+    pub(crate) fn expired_backups(&self, keep_s: u64, unix_s: u64) -> Vec<&'a str> {
+        let (all, now_s) = (self.backups.finished(), self.contents.time_s(unix_s));
+        let last_good = all.iter().rposition(|listed| self.is_good(listed));
+        let expired = all.iter().enumerate().filter(|(at, listed)| {
+            listed.written_s.saturating_add(keep_s) < now_s
+                && (listed.corruption.is_some() || Some(*at) < last_good)
+        });
+        expired.map(|(_, listed)| &*listed.backup.name).collect()
+    }
+
+    /// Returns the binlog files to delete: those that are older than `keep_s`, up to the first that a
+    /// remaining backup needs.
+    pub(crate) fn expired_files(&self, keep_s: u64, unix_s: u64) -> &'a [Arc<Manifest>] {
+        let old = self.old_files(keep_s, unix_s);
+        let expired = self.expired_backups(keep_s, unix_s);
+        let finished = self.backups.finished().iter();
+        let kept: Vec<&ListedBackup> = finished
+            .chain(self.backups.unfinished())
+            .filter(|one| one.corruption.is_none() && !expired.contains(&&*one.backup.name))
+            .collect();
+        let is_needed = |file: &Manifest| {
+            let mut backups = kept.iter().map(|listed| &listed.backup);
+            !self.backups.unreadable().is_empty()
+                || backups.any(|backup| !backup.gtids.contains_set(&file.gtids))
+        };
+        &old[..old.iter().take_while(|file| !is_needed(file)).count()]
+    }
+
+    /// Returns the objects of abandoned backups, and the records of old drills.
+    pub(crate) fn garbage(&self, keep_s: Option<u64>, unix_s: u64) -> Vec<ObjectName> {
+        let idle_s_max = keep_s.map_or(ABANDONED_S, |keep_s| keep_s.min(ABANDONED_S));
+        let now_s = self.contents.time_s(unix_s);
+        let unfinished = self.backups.unfinished().iter();
+        let abandoned = unfinished
+            .filter(|listed| listed.written_s.saturating_add(idle_s_max) < now_s)
+            .flat_map(|listed| self.contents.objects_of_backup(&listed.backup.name));
+        let drills = self.backups.drills.iter().rev().skip(DRILLS_KEPT);
+        abandoned
+            .chain(drills.map(|drill| ObjectName::new(&drill.name, ObjectKind::Drill)))
+            .collect()
+    }
+
+    pub fn alerts(&self, policy: BackupPolicy, unix_s: u64) -> Vec<(Kind, String)> {
+        let blocked = policy
+            .keep_s
+            .and_then(|keep_s| self.blocked_expiry(keep_s, unix_s));
+        let overdue = |last_s: Option<u64>, interval_s: Option<u64>, subject: &str, key: &str| {
+            let interval_s = interval_s?;
+            match last_s.map(|last_s| unix_s.saturating_sub(last_s)) {
+                None => Some(format!("There is no {subject}.")),
+                Some(age_s) if age_s > interval_s => {
+                    Some(format!("The last {subject} is older than archive.{key}."))
+                }
+                Some(_) => None,
+            }
+        };
+        let backup = overdue(
+            self.last_backup_s(),
+            policy.backup_interval_s,
+            "usable backup",
+            "backup_interval",
+        );
+        let drill = overdue(
+            self.last_equal_drill_s(),
+            policy.drill_interval_s,
+            "successful drill",
+            "drill_interval",
+        );
+        let all = [
+            (Kind::RecoveryGap, self.gap()),
+            (Kind::ExpiryBlocked, blocked),
+            (Kind::BackupOverdue, backup),
+            (Kind::DrillOverdue, drill),
+            (Kind::DrillFailed, self.failed_drill()),
+        ];
+        all.into_iter()
+            .filter_map(|(kind, text)| Some((kind, text?)))
+            .collect()
+    }
+
+    /// Whether a backup may take the place of older ones. A drill overrules its caveat.
+    fn is_good(&self, listed: &ListedBackup) -> bool {
+        let drill = self.backups.last_drill_of(&listed.backup);
+        let is_trusted = match drill.map(|drill| drill.result) {
+            Some(DrillResult::Equal) => true,
+            Some(DrillResult::Different) => false,
+            Some(DrillResult::NotChecked) | None => {
+                listed.backup.caveat.is_none() && drill.is_none_or(|one| one.restore_s.is_some())
+            }
+        };
+        is_trusted && self.state(listed) == BackupState::Usable
+    }
+
+    fn old_files(&self, keep_s: u64, unix_s: u64) -> &'a [Arc<Manifest>] {
+        let files = self.contents.closed();
+        self.log
+            .map_or(&[], |log| files.expired(&log.start, unix_s, keep_s))
+    }
+
+    fn gap(&self) -> Option<String> {
+        let newest = self.backups.finished().last()?;
+        let name = &newest.backup.name;
+        let reason = self.state(newest).problem()?;
+        Some(format!(
+            "The newest backup, {name}, cannot be rolled forward: {reason}."
+        ))
+    }
+
+    /// A backup within `keep_s` needs a little binlog from before it was finished, which is no problem.
+    fn blocked_expiry(&self, keep_s: u64, unix_s: u64) -> Option<String> {
+        let expired = self.expired_files(keep_s, unix_s).len();
+        let first = self.old_files(keep_s, unix_s).get(expired)?;
+        let cause = if let Some((object, reason)) = self.backups.unreadable().first() {
+            format!("{object} cannot be read: {reason}")
+        } else {
+            let (replaced, now_s) = (
+                self.expired_backups(keep_s, unix_s),
+                self.contents.time_s(unix_s),
+            );
+            let outdated = self.backups.finished().iter().find(|listed| {
+                listed.written_s.saturating_add(keep_s) < now_s
+                    && !replaced.contains(&&*listed.backup.name)
+                    && !listed.backup.gtids.contains_set(&first.gtids)
+            })?;
+            format!("no good backup has replaced {}", outdated.backup.name)
+        };
+        Some(format!(
+            "The binlog from {} on is kept beyond archive.keep_for, because {cause}.",
+            first.name
+        ))
+    }
+
+    fn failed_drill(&self) -> Option<String> {
+        let drill = self.backups.last_drill()?;
+        (drill.result != DrillResult::Equal).then(|| {
+            format!(
+                "The last drill, of {}, has the result '{}': {:.300}",
+                drill.backup, drill.result, drill.detail
+            )
+        })
+    }
+}
+
+impl BackupState<'_> {
+    /// Says why the backup is not usable.
+    pub fn problem(&self) -> Option<String> {
+        Some(match self {
+            BackupState::Usable => return None,
+            BackupState::Corrupt(corruption) => corruption.to_string(),
+            BackupState::Gap(missing) => {
+                format!("the binlog of {:.200} is missing", missing.to_string())
+            }
+            BackupState::Unrelated => "it has transactions that this cluster does not".to_owned(),
+        })
+    }
+}

@@ -1,0 +1,223 @@
+//! Tests expiry, the recovery window and the alerts. The nodes have purged the files 1 to 5.
+
+use std::sync::Arc;
+
+use kingbus_api::alert::Kind;
+
+use super::*;
+use crate::fixtures::{Storage, gtids, leader_from};
+use crate::{Archiver, Cleanup, Part};
+
+/// The files 1 to 4 are older than this, and so is a backup from before second 4,500.
+const KEEP_S: u64 = 3_500;
+const NOW_S: u64 = 8_000;
+
+fn storage() -> Storage {
+    let mut storage = Storage::of(&[1, 2, 3, 4, 5, 6, 7]);
+    storage.set_clock_s(NOW_S);
+    storage.close(8);
+    storage
+}
+
+/// Returns the backup `kN`, which ends in the middle of file `n`.
+fn backup(n: u64) -> Backup {
+    Backup {
+        name: format!("k{n}"),
+        gtids: gtids(1, 10 * n - 5),
+        taken_s: 1_000 * n,
+        pieces: vec![Part {
+            object_bytes: 100,
+            ..Part::default()
+        }],
+        ..Backup::default()
+    }
+}
+
+fn add(storage: &mut Storage, backup: Backup) {
+    let name = backup.name.clone();
+    storage.set_clock_s(backup.taken_s);
+    let started = Backup {
+        pieces: Vec::new(),
+        ..backup.clone()
+    };
+    let read = |backup| Some(ManifestRead::Backup(Arc::new(backup)));
+    storage.put(&format!("{name}.started"), read(started));
+    storage.put(&format!("{name}.00000000.piece"), None);
+    storage.put(&format!("{name}.backup"), read(backup));
+}
+
+fn add_drill(storage: &mut Storage, backup: &str, result: DrillResult, ended_s: u64) {
+    let drill = Drill {
+        format: 1,
+        name: format!("d{ended_s}"),
+        backup: backup.to_owned(),
+        result,
+        detail: String::new(),
+        ended_s,
+        restore_s: Some(1),
+        total_s: 2,
+    };
+    let read = ManifestRead::Drill(Arc::new(drill));
+    storage.put(&format!("d{ended_s}.drill"), Some(read));
+}
+
+fn deleted(storage: &Storage, cleanup: Cleanup) -> String {
+    let age = (Some(KEEP_S), NOW_S);
+    let names =
+        Archiver::default().deletions(cleanup, &storage.contents(), &leader_from(6), age, 0);
+    let names: Vec<String> = names.iter().map(ToString::to_string).collect();
+    names.join(" ")
+}
+
+fn alerts(storage: &Storage, policy: BackupPolicy) -> Vec<Kind> {
+    let (contents, log) = (storage.contents(), leader_from(6));
+    let all = Recovery::new(&contents, Some(&log)).alerts(policy, NOW_S);
+    all.into_iter().map(|(kind, _)| kind).collect()
+}
+
+const KEEPING: BackupPolicy = BackupPolicy {
+    keep_s: Some(KEEP_S),
+    backup_interval_s: None,
+    drill_interval_s: None,
+};
+
+#[test]
+fn last_good_backup_and_its_binlog_outlive_keep_for() {
+    type Change = fn(&mut Storage);
+    let successors: [(&str, Change); 6] = [
+        ("none", |_| {}),
+        ("unfinished", |storage| {
+            add(storage, backup(6));
+            storage.remove("k6.backup");
+        }),
+        ("corrupt", |storage| {
+            add(storage, backup(6));
+            storage.object("k6.00000000.piece").bytes = 7;
+        }),
+        ("with a caveat", |storage| {
+            let caveat = Some("DDL".to_owned());
+            add(
+                storage,
+                Backup {
+                    caveat,
+                    ..backup(6)
+                },
+            );
+        }),
+        ("different in a drill", |storage| {
+            add(storage, backup(6));
+            add_drill(storage, "k6", DrillResult::Different, 7_000);
+        }),
+        ("of another history", |storage| {
+            let gtids = gtids(1, 500);
+            add(storage, Backup { gtids, ..backup(6) });
+        }),
+    ];
+    for (successor, add_successor) in successors {
+        let mut storage = storage();
+        add(&mut storage, backup(2));
+        add_successor(&mut storage);
+        let expired = deleted(&storage, Cleanup::Expired);
+        assert_eq!(expired, "b.1.zst b.1.json", "{successor}");
+        let alerts = alerts(&storage, KEEPING);
+        assert!(alerts.contains(&Kind::ExpiryBlocked), "{successor}");
+    }
+}
+
+#[test]
+fn replaced_backup_expires_before_its_binlog() {
+    let mut storage = storage();
+    add(&mut storage, backup(1));
+    let caveat = Some("DDL".to_owned());
+    let mut successor = Backup {
+        caveat,
+        ..backup(3)
+    };
+    successor.taken_s = 6_000;
+    add(&mut storage, successor);
+    add_drill(&mut storage, "k3", DrillResult::Equal, 7_000);
+    assert_eq!(
+        deleted(&storage, Cleanup::Expired),
+        "k1.backup k1.00000000.piece k1.started b.1.zst b.1.json b.2.zst b.2.json"
+    );
+    assert_eq!(alerts(&storage, KEEPING), []);
+}
+
+#[test]
+fn unfinished_backup_keeps_its_binlog_until_it_is_abandoned() {
+    let mut storage = storage();
+    add(&mut storage, backup(2));
+    storage.remove("k2.backup");
+    storage.put("other.00000000.piece", None);
+    assert_eq!(deleted(&storage, Cleanup::Expired), "b.1.zst b.1.json");
+    assert_eq!(
+        deleted(&storage, Cleanup::Superseded),
+        "k2.00000000.piece k2.started"
+    );
+
+    storage.set_clock_s(NOW_S - 1);
+    storage.put("k2.00000001.piece", None);
+    assert_eq!(deleted(&storage, Cleanup::Superseded), "");
+}
+
+#[test]
+fn unreadable_manifest_stops_the_expiry_of_binlog_but_not_archiving() {
+    let mut storage = storage();
+    add(&mut storage, backup(2));
+    let denied = ManifestRead::Inaccessible("denied".to_owned());
+    storage.put("k2.backup", Some(denied));
+    for cleanup in [Cleanup::Expired, Cleanup::Superseded] {
+        assert_eq!(deleted(&storage, cleanup), "");
+    }
+    assert_eq!(storage.contents().inaccessible(), None);
+    assert_eq!(alerts(&storage, KEEPING), [Kind::ExpiryBlocked]);
+}
+
+#[test]
+fn window_starts_at_the_oldest_backup_after_the_last_gap() {
+    let mut storage = storage();
+    let from_s = |storage: &Storage| {
+        let (contents, log) = (storage.contents(), leader_from(6));
+        let [with_node, alone] =
+            [Some(&log), None].map(|log| Recovery::new(&contents, log).window());
+        assert_eq!(with_node, alone);
+        alone.map(|window| window.from_s)
+    };
+    assert_eq!(from_s(&storage), None);
+    add(&mut storage, backup(1));
+    add(&mut storage, backup(3));
+    assert_eq!(from_s(&storage), Some(1_000));
+
+    storage.remove("b.2.zst");
+    assert_eq!(from_s(&storage), Some(3_000));
+    assert_eq!(alerts(&storage, BackupPolicy::default()), []);
+
+    storage.remove("b.4.zst");
+    assert_eq!(from_s(&storage), None);
+    assert_eq!(
+        alerts(&storage, BackupPolicy::default()),
+        [Kind::RecoveryGap]
+    );
+}
+
+#[test]
+fn backups_and_drills_become_overdue() {
+    let policy = BackupPolicy {
+        keep_s: None,
+        backup_interval_s: Some(1_500),
+        drill_interval_s: Some(500),
+    };
+    let mut storage = storage();
+    let both = [Kind::BackupOverdue, Kind::DrillOverdue];
+    assert_eq!(alerts(&storage, policy), both);
+    add(&mut storage, backup(6));
+    add_drill(&mut storage, "k6", DrillResult::Equal, 7_000);
+    assert_eq!(alerts(&storage, policy), both);
+
+    add(&mut storage, backup(7));
+    add_drill(&mut storage, "k7", DrillResult::NotChecked, 7_800);
+    let failed = [Kind::DrillOverdue, Kind::DrillFailed];
+    assert_eq!(alerts(&storage, policy), failed);
+    add_drill(&mut storage, "k7", DrillResult::Equal, 7_900);
+    assert_eq!(alerts(&storage, policy), []);
+}
