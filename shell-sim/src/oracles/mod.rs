@@ -36,6 +36,7 @@ pub use self::archive::archive_loses_nothing::{
 pub use self::archive::archived_binlog_is_served::{
     check_lookups, check_replay_end, replay_failed,
 };
+pub use self::archive::backups_stay_restorable::{backup_may_be_deleted, binlog_is_not_needed};
 pub use self::archive::extracts_are_exact::extracts_are_exact;
 pub use self::configurations::{Configurations, text as members_text};
 pub use self::convergence::{NodeReport, membership_lag, node_lag, replica_lag, source_lag};

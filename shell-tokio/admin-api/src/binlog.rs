@@ -9,6 +9,8 @@ use kingbus_binlog::scn::Scn;
 use kingbus_platform::os::timestamp;
 use serde::{Deserialize, Serialize};
 
+use crate::backups::{BackupStatus, DrillStatus, RecoveryWindow};
+
 /// A stored binlog file.
 #[derive(Deserialize, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -140,6 +142,15 @@ pub struct ArchiveStatus {
     /// How long the oldest of them has been waiting.
     #[serde(default)]
     pub lag_seconds: u64,
+    /// The times to which a server can be restored. None: no backup is usable.
+    #[serde(default)]
+    pub recovery_window: Option<RecoveryWindow>,
+    /// The base backups, oldest first.
+    #[serde(default)]
+    pub backups: Vec<BackupStatus>,
+    /// The last drill of any backup.
+    #[serde(default)]
+    pub last_drill: Option<DrillStatus>,
 }
 
 /// The newest run of archived binlog without a gap or known corruption, including the archived part of

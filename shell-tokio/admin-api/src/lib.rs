@@ -1,5 +1,6 @@
 //! Defines the admin API, for both the admin port and its client.
 
+pub mod backups;
 pub mod binlog;
 pub mod cdc;
 pub mod cluster;

@@ -132,6 +132,8 @@ pub(crate) struct Health {
     archive_error: Option<String>,
     /// The archived objects that are lost or corrupt.
     archive_corruption: Option<String>,
+    /// The archiver's latest report on the backups.
+    pub(crate) backup_alerts: Vec<(Kind, String)>,
 }
 
 impl Health {

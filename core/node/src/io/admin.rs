@@ -1,5 +1,6 @@
 //! Defines the admin requests and their responses.
 
+use kingbus_api::alert::Kind;
 use kingbus_api::cdc::CdcReport;
 use kingbus_api::refusal::Refusal;
 use kingbus_api::retention::Limits;
@@ -175,6 +176,8 @@ pub enum AdminInput {
     Panics(u64),
     /// Raise an alert while there are fewer voters than this.
     ExpectVoters { token: u64, count: u32 },
+    /// The alerts about the archive's backups, in place of the earlier ones. There is no response.
+    BackupAlerts(Vec<(Kind, String)>),
 }
 
 /// A response to an admin request, identified by the request's `token`, or a request to the shell.

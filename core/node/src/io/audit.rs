@@ -129,6 +129,7 @@ impl Action {
             | AdminInput::StepDown { .. }
             | AdminInput::Archive { .. }
             | AdminInput::ArchiveCorruption(_)
+            | AdminInput::BackupAlerts(_)
             | AdminInput::Panics(_)
             | AdminInput::SchemaReport(_)
             | AdminInput::CdcReport(_)

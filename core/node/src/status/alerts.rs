@@ -123,6 +123,9 @@ impl Reporter<'_> {
             if let Some(text) = self.health.archive_error() {
                 add(Kind::NotArchived, text.to_owned());
             }
+            for (kind, text) in &self.health.backup_alerts {
+                add(*kind, text.clone());
+            }
             all.extend(self.failover.alerts(self.node, self.ingest));
             all.extend(self.failover.lag_alerts(self.node, self.ingest));
             all.extend(self.health.cdc.alerts(&self.node.applied));

@@ -38,6 +38,7 @@ impl Requests {
             | AdminInput::Configured { .. }
             | AdminInput::Archive { .. }
             | AdminInput::ArchiveCorruption(_)
+            | AdminInput::BackupAlerts(_)
             | AdminInput::Panics(_)
             | AdminInput::SchemaReport(_)
             | AdminInput::CdcReport(_)

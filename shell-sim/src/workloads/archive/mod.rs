@@ -1,6 +1,7 @@
 //! Runs an archiver on each node against an object store that fails, and reads from the archive.
 
 mod archiver;
+mod backups;
 mod plans;
 mod readers;
 mod repair_copies;
@@ -29,10 +30,18 @@ const LISTING_MS: Setting = Setting {
     max: 600_000,
 };
 
+/// The mean time between two backups, or 0 for none.
+const BACKUP_MS: Setting = Setting {
+    name: "archive_backup_ms",
+    default: 0,
+    max: 60_000,
+};
+
 pub(crate) const WORKLOAD: Registration = Registration {
-    settings: &[HANG_MS, LISTING_MS],
+    settings: &[HANG_MS, LISTING_MS, BACKUP_MS],
     faults: Some(FaultSyntax::of::<ArchiveFault>().enabled_by("archiver_ms")),
     probes: &[
+        ("archive_backup_expired", Rate::Expected),
         ("archive_diverged", Rate::Expected),
         ("archive_file_swapped", Rate::Expected),
         ("archive_of_another_cluster", Rate::Expected),
@@ -77,6 +86,9 @@ fn extend(schedule: &mut Schedule, rng: &mut Rng) {
     if settings.archiver_ms > 0 && rng.chance(300_000) {
         LISTING_MS.set(settings, LISTING_MS.max);
     }
+    if settings.archiver_ms > 0 && settings.archive_keep_s > 0 && rng.chance(600_000) {
+        BACKUP_MS.set(settings, *rng.pick(&[700, 3_000]));
+    }
 }
 
 fn start(env: &mut Env<'_>) {
@@ -84,5 +96,8 @@ fn start(env: &mut Env<'_>) {
     if env.settings.archiver_ms > 0 {
         env.add_workload(Archivers::default());
         env.add_workload(store::Store::new(env.seed));
+        if BACKUP_MS.get(env.settings) > 0 {
+            backups::Backups::start(env);
+        }
     }
 }

@@ -17,8 +17,8 @@ use crate::models::bucket::{Body, Bucket, OBJECT_BYTES};
 use crate::models::source::events::FIRST_SECOND;
 use crate::models::source::loaded;
 use crate::oracles::{
-    Verdict, Violation, delete_is_allowed, manifest_is_true, part_was_superseded,
-    purged_is_archived, recoverable_is_true,
+    Verdict, Violation, backup_may_be_deleted, binlog_is_not_needed, delete_is_allowed,
+    manifest_is_true, part_was_superseded, purged_is_archived, recoverable_is_true,
 };
 use crate::rng::Rng;
 use crate::schedule::{Fault, What};
@@ -284,12 +284,22 @@ impl Store {
             0 => 0,
             keep_s => unix_us(env) - keep_s * 1_000_000,
         };
+        if !name.is_binlog() {
+            backup_may_be_deleted(node, name, expiry_us, &self.bucket)?;
+            let deleted = self.bucket.objects.remove(name);
+            env.probes.hit_if(
+                deleted.is_some() && name.is_manifest(),
+                "archive_backup_expired",
+            );
+            return Ok(());
+        }
         let purged = env
             .oracles
             .history
             .executed_before(env.oracles.purges.first(node));
         let bucket = &mut self.bucket;
         let expired = delete_is_allowed(node, name, (expiry_us, &purged), bucket)?;
+        binlog_is_not_needed(node, &expired, bucket)?;
         env.probes
             .hit_if(!expired.is_empty(), "archive_file_expired");
         bucket.expired.union(&expired);
@@ -321,6 +331,6 @@ fn furthest_purge(env: &Env<'_>) -> (usize, Index) {
         .expect("there is a node")
 }
 
-fn unix_us(env: &Env<'_>) -> u64 {
+pub(super) fn unix_us(env: &Env<'_>) -> u64 {
     u64::from(FIRST_SECOND) * 1_000_000 + env.now_us
 }

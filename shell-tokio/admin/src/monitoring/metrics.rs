@@ -369,6 +369,31 @@ fn archive(page: &mut Exposition, gauges: ArchiveGauges) {
         gauges.corrupt_files,
     );
     page.one("archive_gaps", "Gaps between archived files", gauges.gaps);
+    page.one(
+        "backups_usable",
+        "Backups that can be rolled forward to the end of the binlog",
+        gauges.usable_backups,
+    );
+    page.one(
+        "backup_last_timestamp_seconds",
+        "When the newest usable backup was taken, or 0",
+        gauges.last_backup_s,
+    );
+    page.one(
+        "drill_last_success_timestamp_seconds",
+        "When a drill last found a restored backup equal to the source, or 0",
+        gauges.last_drill_s,
+    );
+    page.one(
+        "recovery_window_start_timestamp_seconds",
+        "Earliest time to which a backup can be restored, or 0",
+        gauges.window_from_s,
+    );
+    page.one(
+        "recovery_window_end_timestamp_seconds",
+        "Latest time to which a backup can be restored from the archive alone, or 0",
+        gauges.window_to_s,
+    );
 }
 
 fn archive_traffic(page: &mut Exposition) {

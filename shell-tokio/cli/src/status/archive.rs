@@ -1,17 +1,18 @@
-//! Formats the archive's line in `kingbus status`.
+//! Formats the lines about the archive and its backups in `kingbus status`.
 
 use kingbus_admin_api::binlog::ArchiveStatus;
 use kingbus_admin_api::endpoints;
 
 use crate::client::Client;
 
-/// Returns the line, or nothing if the node has no archive or cannot report on it.
+/// Returns the lines, or nothing if the node has no archive or cannot report on it.
 pub(crate) fn line(client: &Client) -> String {
     let status = client.get(&endpoints::ARCHIVE);
     status.ok().and_then(describe).unwrap_or_default()
 }
 
 fn describe(status: ArchiveStatus) -> Option<String> {
+    let restore = restore_line(&status);
     let commits = (status.recoverable).and_then(|range| range.first_commit.zip(range.last_commit));
     let state = match (status.files, commits) {
         (None, _) => "not listed yet".to_owned(),
@@ -23,5 +24,34 @@ fn describe(status: ArchiveStatus) -> Option<String> {
         Some(count @ 2..) => format!(", lag {count} transactions ({} s)", status.lag_seconds),
         Some(0) | None => String::new(),
     };
-    Some(format!("\narchive   {}, {state}{lag}\n", status.url?))
+    Some(format!(
+        "\narchive   {}, {state}{lag}\nrestore   {restore}\n",
+        status.url?
+    ))
+}
+
+fn restore_line(status: &ArchiveStatus) -> String {
+    let usable = status
+        .backups
+        .iter()
+        .filter(|backup| backup.problem.is_none());
+    let (Some(window), Some(newest)) = (&status.recovery_window, usable.clone().next_back()) else {
+        return "the archive has no usable backup; see `kingbus backup`".to_owned();
+    };
+    let drill = status.last_drill.as_ref().map_or_else(
+        || "no drill yet".to_owned(),
+        |drill| {
+            format!(
+                "last drill {:.10}: {}",
+                drill.ended,
+                drill.result.replace('_', " ")
+            )
+        },
+    );
+    format!(
+        "possible from {:.19}Z to the last stored transaction\n          {} backup(s), the newest of {:.19}Z; {drill}",
+        window.from,
+        usable.count(),
+        newest.taken
+    )
 }

@@ -94,6 +94,7 @@ pub(crate) async fn run(
         // The new reporter starts without alerts.
         shared.node.report_archive_error(None).await;
         shared.node.report_archive_corruption(None).await;
+        shared.node.report_backup_alerts(Vec::new()).await;
     }
 }
 

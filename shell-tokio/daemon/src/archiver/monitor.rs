@@ -1,9 +1,13 @@
-//! Keeps a node's archive listing current, and reports the archive's lag, errors and corruption.
+//! Keeps a node's archive listing current, and reports the archive's lag, errors, corruption
+//! and backups.
 
 use std::time::Duration;
 
+use kingbus_api::alert::Kind;
 use kingbus_api::states::DiskState;
-use kingbus_archive::{Backlog, BacklogMonitor, Contents, LogState, Notice};
+use kingbus_archive::{
+    Backlog, BacklogMonitor, BackupPolicy, Contents, LogState, Notice, Recovery,
+};
 use kingbus_archive_storage::Listing;
 use kingbus_platform::metrics::counters::ArchiveGauges;
 use kingbus_platform::os::{self, timestamp};
@@ -51,6 +55,7 @@ pub(super) async fn refresh_listing(shared: &Shared) {
 pub(super) async fn report(shared: &Shared) {
     let (archive, mut monitor) = (shared.archive(), BacklogMonitor::default());
     let (mut files, mut listed, mut corruption) = (Vec::new(), None, None);
+    let mut reported = Vec::new();
     while let Some(status) = shared.node.next_status().await {
         let log = LogState::from(&*status);
         let range = Some((log.first, log.current_file.clone()));
@@ -84,7 +89,7 @@ pub(super) async fn report(shared: &Shared) {
             waiting: backlog.files,
             waiting_s: since_commit_s.unwrap_or(age_s),
             lag_s: lag_ms / 1_000,
-            ..gauges_of(seen.as_ref())
+            ..gauges_of(seen.as_ref(), &log)
         };
         if std::mem::replace(&mut *archive.gauges(), gauges).waiting < backlog.files {
             shared.lister.wake();
@@ -96,6 +101,12 @@ pub(super) async fn report(shared: &Shared) {
             found.iter().for_each(|text| warn!("{text}"));
             corruption.clone_from(&found);
             shared.node.report_archive_corruption(found).await;
+        }
+        let alerts = seen.as_ref().map(|seen| backup_alerts(seen, &log));
+        let alerts = alerts.unwrap_or_default();
+        if alerts != reported {
+            reported.clone_from(&alerts);
+            shared.node.report_backup_alerts(alerts).await;
         }
         let overdue = monitor.overdue(&log, shared.interval_ms(), now_ms);
         let error = shared.error().or(overdue.map(str::to_owned));
@@ -116,19 +127,36 @@ pub(super) async fn report(shared: &Shared) {
     }
 }
 
-fn gauges_of(seen: Option<&Listing>) -> ArchiveGauges {
-    let contents = seen.map(|seen| &*seen.contents);
-    let commits_us = contents.and_then(|contents| contents.recoverable()?.commits_us);
+fn gauges_of(seen: Option<&Listing>, log: &LogState) -> ArchiveGauges {
+    let Some(Listing { contents, .. }) = seen else {
+        return ArchiveGauges::default();
+    };
+    let commits_us = contents.recoverable().and_then(|range| range.commits_us);
     let (first_us, last_us) = commits_us.unwrap_or_default();
-    let counts = contents.map(|one| (one.corruption().count(), one.all().gaps(None).len()));
-    let (corrupt, gaps) = counts.unwrap_or_default();
+    let recovery = Recovery::new(contents, Some(log));
+    let window = recovery.window();
     ArchiveGauges {
         first_commit_s: first_us / 1_000_000,
         last_commit_s: last_us / 1_000_000,
-        corrupt_files: corrupt,
-        gaps,
+        corrupt_files: contents.corruption().count(),
+        gaps: contents.all().gaps(None).len(),
+        usable_backups: recovery.usable().count(),
+        window_from_s: window.map_or(0, |window| window.from_s),
+        window_to_s: window.map_or(0, |window| window.to_s),
+        last_backup_s: recovery.last_backup_s().unwrap_or(0),
+        last_drill_s: recovery.last_equal_drill_s().unwrap_or(0),
         ..ArchiveGauges::default()
     }
+}
+
+fn backup_alerts(seen: &Listing, log: &LogState) -> Vec<(Kind, String)> {
+    let settings = seen.bucket.settings();
+    let policy = BackupPolicy {
+        keep_s: settings.keep_s,
+        backup_interval_s: settings.backup_interval_s,
+        drill_interval_s: settings.drill_interval_s,
+    };
+    Recovery::new(&seen.contents, Some(log)).alerts(policy, os::unix_time())
 }
 
 fn describe_corruption(seen: &Listing, log: &LogState) -> Option<String> {

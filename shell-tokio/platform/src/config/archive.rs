@@ -40,6 +40,9 @@ pub struct Archive {
     pub keys: Vec<Key>,
     /// How long files are kept, in seconds. `None` means forever.
     pub keep_s: Option<u64>,
+    /// After how many seconds a backup, and a drill, is overdue.
+    pub backup_interval_s: Option<u64>,
+    pub drill_interval_s: Option<u64>,
     /// `None` means the default.
     pub upload_interval_s: Option<u64>,
 }
@@ -91,12 +94,22 @@ pub(super) fn read(section: ArchiveSection) -> Result<Archive, (&'static str, St
         keep_s: keep
             .transpose()
             .map_err(|text| ("archive.keep_for", text))?,
+        backup_interval_s: deadline(section.backup_interval)
+            .map_err(|text| ("archive.backup_interval", text))?,
+        drill_interval_s: deadline(section.drill_interval)
+            .map_err(|text| ("archive.drill_interval", text))?,
         url: section.url,
         is_of_stream: false,
         endpoint: section.endpoint,
         region: section.region,
         instance_role: section.instance_role,
     })
+}
+
+fn deadline(text: Option<String>) -> Result<Option<u64>, String> {
+    let limit = text.filter(|text| !is_unlimited(text));
+    let seconds = limit.map(|text| duration::parse_limit(&text));
+    seconds.transpose().map_err(|error| error.to_string())
 }
 
 fn resolve(file: &Path) -> Result<PathBuf, InvalidValue> {

@@ -111,9 +111,16 @@ pub(super) struct ArchiveSection {
     /// time. From 1s to 1d.
     /// Default: `"5min"`
     pub(super) upload_interval: Option<String>,
-    /// How long files are kept after being archived, such as `"365d"`.
+    /// How long binlog files and backups are kept after being archived, such as `"365d"`. The last
+    /// good backup stays, and so does the binlog that a backup needs.
     /// Default: forever
     pub(super) keep_for: Option<String>,
+    /// Raise an alert if the newest usable backup is older than this, such as `"36h"`.
+    /// Default: never
+    pub(super) backup_interval: Option<String>,
+    /// Raise an alert if no drill has succeeded for this long, such as `"35d"`.
+    /// Default: never
+    pub(super) drill_interval: Option<String>,
     /// Never purge binlog that is not archived, even if the disks fill up.
     /// Default: `false`
     #[serde(default)]

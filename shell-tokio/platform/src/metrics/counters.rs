@@ -29,6 +29,12 @@ pub struct ArchiveGauges {
     /// Archived files with a lost or corrupt object.
     pub corrupt_files: usize,
     pub gaps: usize,
+    pub usable_backups: usize,
+    /// The recovery window, the newest usable backup and the last successful drill, in Unix seconds.
+    pub window_from_s: u64,
+    pub window_to_s: u64,
+    pub last_backup_s: u64,
+    pub last_drill_s: u64,
 }
 
 /// Downloads from the archive in progress.

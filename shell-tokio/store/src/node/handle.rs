@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use kingbus_api::alert::Kind;
 use kingbus_api::cdc::CdcReport;
 use kingbus_api::refusal::Refusal;
 use kingbus_api::retention::Limits;
@@ -446,6 +447,12 @@ impl NodeHandle {
     pub async fn report_archive_corruption(&self, text: Option<String>) {
         // Irrelevant if the node has stopped.
         let _ = self.inbox.admin(AdminInput::ArchiveCorruption(text)).await;
+    }
+
+    /// Replaces the alerts about the archive's backups.
+    pub async fn report_backup_alerts(&self, alerts: Vec<(Kind, String)>) {
+        // Irrelevant if the node has stopped.
+        let _ = self.inbox.admin(AdminInput::BackupAlerts(alerts)).await;
     }
 
     /// Answers the node's request to verify the archive.

@@ -1,4 +1,5 @@
-// Shows the range of time that can be recovered, the binlog files and the archive, and finds transactions.
+// Shows the range of time that can be recovered, the backups, the binlog files and the archive, and
+// finds transactions.
 
 import { describe, get } from '../api.js';
 import {
@@ -28,7 +29,7 @@ export function binlogPage({ isAdmin, query }) {
       const [files, archive] = await Promise.all([get('/v1/binlogs'), get('/v1/archive')]);
       const ranges = [archiveRange(archive), await nodesRange(files, isAdmin)].filter((one) => one !== null);
       render(top, rangePanel(ranges, status));
-      render(bottom, archivePanel(archive), filesPanel(files));
+      render(bottom, archive.url !== null && backupsPanel(archive), archivePanel(archive), filesPanel(files));
     },
   };
 }
@@ -113,6 +114,28 @@ function transactionFacts(found) {
     ['Committed', [dateTime(found.committed), found.is_first && muted(' (nothing older is stored)')]],
     ['Size', [bytes(found.bytes), ' · ', h('a', { href: `#/changes?${changes}` }, 'Show its row changes')]],
   ]);
+}
+
+/** @param {Schema<'ArchiveStatus'>} archive */
+function backupsPanel({ backups, recovery_window: window }) {
+  const summary = window
+    ? `A restore is possible from ${dateTime(window.from)} to ${dateTime(window.to)}, and later from the nodes`
+    : 'No backup can be restored';
+  return panel('Backups', muted(summary),
+    table(backups.slice(-FILES_MAX).reverse(), [
+      ['Name', (backup) => mono(backup.name), 'nowrap'],
+      ['Taken', (backup) => dateTime(backup.taken), 'nowrap'],
+      ['Method', (backup) => backup.method, 'nowrap'],
+      ['Stored', (backup) => bytes(backup.stored_bytes), 'number'],
+      ['Drill', ({ drill }) => drill && `${drill.result.replace('_', ' ')}, ${dateTime(drill.ended)}`],
+      ['State', backupState, 'wide'],
+    ], 'The archive has no backup. Take one with `kingbus backup create`.'));
+}
+
+/** @param {Schema<'BackupStatus'>} backup */
+function backupState({ problem, caveat }) {
+  if (problem) return badge('critical', `Unusable: ${problem}`);
+  return caveat ? badge('warning', `Usable, but ${caveat}`) : 'Usable';
 }
 
 /** @param {Schema<'ArchiveStatus'>} archive */

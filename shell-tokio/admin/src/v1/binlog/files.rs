@@ -77,6 +77,7 @@ pub(crate) async fn archive(port: Port) -> Result<Json<ArchiveStatus>, Response>
         answer.recoverable = seen.contents.recoverable().cloned().map(recoverable_range);
         answer.lag_transactions = Some(log.unarchived(&seen.contents).count());
         answer.lag_seconds = port.dumps.archive().gauges().lag_s;
+        answer.add_backups(&seen.contents, Some(&log));
     }
     Ok(Json(answer))
 }

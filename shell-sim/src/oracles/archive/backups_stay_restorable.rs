@@ -1,0 +1,56 @@
+//! Checks that expiry never removes the last good backup, or binlog that a remaining backup needs.
+
+use kingbus_archive::{ObjectKind, ObjectName};
+use kingbus_binlog::gtid::GtidSet;
+
+use crate::models::bucket::Bucket;
+use crate::oracles::{Violation, number};
+
+fn wrong(node: usize, text: String) -> Result<(), Violation> {
+    let text = format!("node {} {text}", number(node));
+    Err(Violation::new("backups_stay_restorable", text))
+}
+
+/// Checks a delete that lets these transactions expire.
+pub fn binlog_is_not_needed(
+    node: usize,
+    expired: &GtidSet,
+    bucket: &Bucket,
+) -> Result<(), Violation> {
+    match bucket
+        .backups()
+        .find(|backup| !backup.gtids.contains_set(expired))
+    {
+        Some(backup) => wrong(
+            node,
+            format!("deletes {expired}, which {} needs", backup.name),
+        ),
+        None => Ok(()),
+    }
+}
+
+/// Checks the delete of a backup's object. Those that were written before `expiry_us` may expire.
+pub fn backup_may_be_deleted(
+    node: usize,
+    name: &ObjectName,
+    expiry_us: u64,
+    bucket: &Bucket,
+) -> Result<(), Violation> {
+    let Some(stored) = bucket.objects.get(name) else {
+        return Ok(());
+    };
+    if stored.listed.written_us >= expiry_us {
+        return wrong(node, format!("deletes {name}, which has not expired"));
+    }
+    let Some(own) = bucket.backups().find(|backup| backup.name == name.file) else {
+        return Ok(());
+    };
+    if name.kind != ObjectKind::Backup {
+        return wrong(node, format!("deletes {name} before its manifest"));
+    }
+    let mut others = bucket.backups().filter(|other| other.name != own.name);
+    if !others.any(|other| other.gtids.contains_set(&own.gtids)) {
+        return wrong(node, format!("deletes {name}, the last good backup"));
+    }
+    Ok(())
+}

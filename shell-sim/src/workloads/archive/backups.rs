@@ -1,0 +1,73 @@
+//! Takes backups into the archive. Some of them never finish, and some lose a piece.
+
+use std::sync::Arc;
+
+use kingbus_archive::{Backup, FORMAT, ObjectKind, Part};
+
+use super::BACKUP_MS;
+use super::store::{Store, unix_us};
+use crate::engine::{Env, Workload};
+use crate::models::bucket::{Body, OBJECT_BYTES};
+use crate::oracles::Verdict;
+use crate::rng::Rng;
+
+/// A backup takes at most this long, which is less than the leader waits for one.
+const DURATION_US_MAX: u64 = 900_000;
+
+const INTERRUPTED_PPM: u64 = 200_000;
+const CORRUPT_PPM: u64 = 200_000;
+
+pub(super) struct Backups {
+    rng: Rng,
+    count: u64,
+}
+
+impl Workload for Backups {}
+
+impl Backups {
+    pub(super) fn start(env: &mut Env<'_>) {
+        env.add_workload(Backups {
+            rng: Rng::new(env.seed, "backups", 0),
+            count: 0,
+        });
+        env.after(BACKUP_MS.get(env.settings) * 500, Backups::take);
+    }
+
+    fn take(&mut self, env: &mut Env<'_>) -> Verdict {
+        if env.timeline.is_healed() {
+            return Ok(());
+        }
+        env.after(
+            self.rng.range(1, 2_000 * BACKUP_MS.get(env.settings)),
+            Backups::take,
+        );
+        self.count += 1;
+        let mut backup = Backup {
+            format: FORMAT,
+            name: format!("backup-{}", self.count),
+            gtids: env.oracles.history.executed().clone(),
+            ..Backup::default()
+        };
+        put(env, 0, &backup, ObjectKind::Started);
+        let duration_us = self.rng.below(DURATION_US_MAX);
+        if !self.rng.chance(CORRUPT_PPM) {
+            put(env, duration_us / 2, &backup, ObjectKind::Piece(0));
+        }
+        backup.pieces.push(Part {
+            object_bytes: OBJECT_BYTES,
+            ..Part::default()
+        });
+        if !self.rng.chance(INTERRUPTED_PPM) {
+            put(env, duration_us + 1, &backup, ObjectKind::Backup);
+        }
+        Ok(())
+    }
+}
+
+fn put(env: &mut Env<'_>, after_us: u64, backup: &Backup, kind: ObjectKind) {
+    let (name, body) = (backup.object(kind), Body::Backup(Arc::new(backup.clone())));
+    env.after(after_us, move |store: &mut Store, env| {
+        store.bucket.put(name, body, true, unix_us(env));
+        Ok(())
+    });
+}
