@@ -69,10 +69,36 @@ impl History {
         privileges: Selection,
         source: SourceTraits,
     ) -> Vec<KnownTable> {
+        self.select(self.definitions(), filter, privileges, source)
+    }
+
+    /// The same for the tables that are known to have existed after transaction `number`.
+    pub fn list_at(
+        &self,
+        number: u64,
+        filter: Selection,
+        privileges: Selection,
+        source: SourceTraits,
+    ) -> Vec<KnownTable> {
+        let all = self
+            .tables
+            .keys()
+            .map(|name| (name, self.at(name, number).0));
+        let known = all.filter(|(_, definition)| definition.is_some());
+        self.select(known, filter, privileges, source)
+    }
+
+    fn select<'a>(
+        &self,
+        tables: impl Iterator<Item = (&'a Name, Option<&'a Definition>)>,
+        filter: Selection,
+        privileges: Selection,
+        source: SourceTraits,
+    ) -> Vec<KnownTable> {
         let [filter, mut privileges] =
             [filter, privileges].map(|one| one.for_source(source.folds_case));
         privileges.follow_renames(&self.renames, u64::MAX);
-        let selected = self.definitions().filter(|((database, table), _)| {
+        let selected = tables.filter(|((database, table), _)| {
             !is_system_database(database)
                 && filter.wants(database, table)
                 && !filter.omits_service_table(&(database.clone(), table.clone()))

@@ -90,6 +90,9 @@ pub struct WantedTables {
     /// Table patterns, such as `shop.*,!shop.log`.
     /// Default: all
     pub tables: Option<String>,
+    /// List the tables whose definitions are known as of this SCN.
+    /// Default: the end of the binlog, including tables with unknown definitions
+    pub scn: Option<u64>,
 }
 
 /// Query parameters of `GET /v1/schema/avro`.

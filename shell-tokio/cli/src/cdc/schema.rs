@@ -49,7 +49,10 @@ impl SchemaCommand {
         match self {
             SchemaCommand::Show(node) => response(
                 node.client()?
-                    .call(&endpoints::SCHEMA.query(&WantedTables { tables: None }))?,
+                    .call(&endpoints::SCHEMA.query(&WantedTables {
+                        tables: None,
+                        scn: None,
+                    }))?,
                 tables,
             ),
             SchemaCommand::Avro(args) => avro(args),

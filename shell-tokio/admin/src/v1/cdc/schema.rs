@@ -9,6 +9,7 @@ use kingbus_admin_api::Done;
 use kingbus_admin_api::cdc::WantedTables;
 use kingbus_api::refusal::Refusal;
 use kingbus_api::schema::KnownTable;
+use kingbus_binlog::scn::Scn;
 use kingbus_schema::Selection;
 use tracing::info;
 
@@ -49,7 +50,30 @@ pub(crate) async fn get(
     let privileges = privileges
         .map(|privileges| privileges.0)
         .unwrap_or_default();
-    Ok(Json(port.tables(filter, privileges).await?))
+    Ok(Json(match asked.scn {
+        Some(scn) => tables_at(&port, Scn(scn), filter, privileges)
+            .await
+            .map_err(|refusal| error(StatusCode::SERVICE_UNAVAILABLE, &refusal.text))?,
+        None => port.tables(filter, privileges).await?,
+    }))
+}
+
+async fn tables_at(
+    port: &Port,
+    scn: Scn,
+    filter: Selection,
+    privileges: Selection,
+) -> Result<Vec<KnownTable>, Refusal> {
+    let (node, number) = (port.node().await?, scn.number());
+    let source = port.tracker.source_traits(&node).await?;
+    let history = port
+        .tracker
+        .for_consumer(&node, |file| file.scn.number() >= number)
+        .await?;
+    let covering = history.filter(|history| history.until >= number);
+    Ok(covering.map_or_else(Vec::new, |history| {
+        history.list_at(number, filter, privileges, source)
+    }))
 }
 
 pub(crate) async fn read(port: Port) -> Result<Started, Response> {
