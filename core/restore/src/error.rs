@@ -51,6 +51,10 @@ pub enum RestoreError {
          USER_STATISTICS. Keep clients away from it and restore the backup again."
     )]
     ClientWrites,
+    #[error("The server has no table {0} at this point, or the account cannot see it.")]
+    NoTable(String),
+    #[error("The server has sent a malformed row.")]
+    MalformedRow,
     #[error("Another `kingbus restore` is running on this server.")]
     Locked,
     #[error("The server cannot parse `{shown}`.")]

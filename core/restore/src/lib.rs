@@ -14,11 +14,14 @@
 
 mod checks;
 pub mod error;
+pub mod export;
 mod filters;
 pub mod guards;
 mod mariadb;
+pub mod position;
 mod run;
 mod server;
+pub mod tables;
 mod watch;
 
 use kingbus_binlog::gtid::GtidSet;

@@ -47,6 +47,8 @@ pub struct Server<'a> {
     stored: &'a GtidSet,
     /// Whether this session keeps other restores out.
     is_locked: bool,
+    /// The default channel is this command's if it logs in with this name, although that has no target.
+    pub(crate) own_user: Option<String>,
     pub(crate) seen: Observation,
     /// The GTIDs of other servers in MariaDB's `gtid_binlog_state`.
     pub(crate) logged: GtidSet,
@@ -66,6 +68,7 @@ impl<'a> Server<'a> {
             connection,
             stored,
             is_locked: false,
+            own_user: None,
             seen: Observation::default(),
             logged: GtidSet::new(),
             filters: Filters::default(),
@@ -118,15 +121,17 @@ impl<'a> Server<'a> {
     /// Returns the channel of a restore. It is the default channel, because MySQL 5.7 has no other
     /// unless it is configured for them.
     pub(crate) fn channel(&self) -> Option<&Channel> {
-        self.seen
-            .channels
-            .iter()
-            .flatten()
-            .find(|channel| is_of_restore(channel))
+        self.seen.channels.iter().flatten().find(|channel| {
+            is_of_restore(channel)
+                || channel.name.is_empty() && Some(&channel.user) == self.own_user.as_ref()
+        })
     }
 
     /// Takes the lock that a restore holds until its session ends, and reads the state again.
     pub(crate) fn lock(&mut self) -> Result<(), RestoreError> {
+        if self.is_locked {
+            return self.refresh();
+        }
         match self
             .value("SELECT GET_LOCK('kingbus_restore', 5)")?
             .as_deref()
@@ -216,14 +221,18 @@ impl<'a> Server<'a> {
         Ok(question.record(&mut self.seen, reply)?)
     }
 
-    fn value(&mut self, query: &str) -> Result<Option<String>, RestoreError> {
+    pub(crate) fn value(&mut self, query: &str) -> Result<Option<String>, RestoreError> {
+        Ok(self.rows(query)?.into_iter().flatten().next())
+    }
+
+    pub(crate) fn rows(&mut self, query: &str) -> Result<Vec<Vec<String>>, RestoreError> {
         Ok(match self.execute(query)? {
-            Reply::Rows { rows, .. } => rows.into_iter().flatten().next(),
-            Reply::Done | Reply::Error { .. } => None,
+            Reply::Rows { rows, .. } => rows,
+            Reply::Done | Reply::Error { .. } => Vec::new(),
         })
     }
 
-    fn execute(&mut self, statement: &str) -> Result<Reply, RestoreError> {
+    pub(crate) fn execute(&mut self, statement: &str) -> Result<Reply, RestoreError> {
         let shown = without_literals(statement);
         match (self.connection)(statement)? {
             Reply::Error {
