@@ -31,4 +31,4 @@ pub mod table_cache;
 
 pub use catch_up::CatchUp;
 pub use connect::{ConnectSchemas, connect_schemas};
-pub use stream::{Changes, ServiceWrites, StreamOptions, Unreadable};
+pub use stream::{Changes, ServiceWrites, StreamOptions, Unreadable, Write, Writes};

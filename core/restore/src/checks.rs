@@ -3,8 +3,9 @@
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_failover::mysql::{Observation, Privilege, printable};
 
+use crate::error::RestoreError;
 use crate::server::{Server, is_of_restore, name_in};
-use crate::{Target, mariadb, series};
+use crate::{Settings, Target, mariadb, series};
 
 const PRIVILEGES: [Privilege; 5] = [
     Privilege::ReplicationClient,
@@ -22,26 +23,12 @@ const STRICT: [(&str, &str); 3] = [
 ];
 
 /// Returns each reason not to restore this server, with its remedy.
-pub(crate) fn blockers(
-    server: &Server<'_>,
-    target: &Target,
-    allows_local_changes: bool,
-) -> Vec<String> {
+pub(crate) fn blockers(server: &Server<'_>, target: &Target, settings: &Settings) -> Vec<String> {
     let seen = &server.seen;
-    if !target.known.of_uuid(seen.uuid).is_empty() {
-        if let Some((_, id)) = seen.uuid.as_mariadb() {
-            return vec![format!(
-                "The server's ID {id} occurs in the binlog, so it is a source or a copy of one. If it is a \
-                 copy, change its server_id."
-            )];
-        }
-        return vec![format!(
-            "The server's UUID {} occurs in the binlog, so it is a source or a copy of one. If it is a \
-             copy, delete auto.cnf from its data directory and restart it.",
-            seen.uuid
-        )];
+    if let Some(blocker) = identity_blocker(seen, target) {
+        return vec![blocker];
     }
-    let mut all = backup_blockers(server, target, allows_local_changes);
+    let mut all = backup_blockers(server, target, settings.allows_local_changes);
     // The applier of an interrupted restore logs a transaction before it advances its position.
     if !server.channel().is_some_and(|channel| channel.applier) {
         all.extend(mariadb::binlog_blocker(
@@ -51,6 +38,11 @@ pub(crate) fn blockers(
         ));
     }
     if !seen.executed.contains_set(&target.expected) {
+        // A binlog or an interrupted restore would show how far the server is.
+        if server.logged.is_empty() && server.channel().is_none() && !settings.is_position_confirmed
+        {
+            all.extend(mariadb::promotion_blocker(&seen.replicated, target));
+        }
         all.extend(mariadb::setting_blockers(seen));
         all.extend(server_blockers(seen, target));
         all.extend(server.enabled_event.iter().map(|event| {
@@ -62,6 +54,23 @@ pub(crate) fn blockers(
     }
     all.extend(channel_blockers(server));
     all
+}
+
+pub(crate) fn identity_blocker(seen: &Observation, target: &Target) -> Option<String> {
+    if target.known.of_uuid(seen.uuid).is_empty() {
+        return None;
+    }
+    Some(match seen.uuid.as_mariadb() {
+        Some((_, id)) => format!(
+            "The server's ID {id} occurs in the binlog, so it is a source or a copy of one. If it is a \
+             copy, change its server_id."
+        ),
+        None => format!(
+            "The server's UUID {} occurs in the binlog, so it is a source or a copy of one. If it is a \
+             copy, delete auto.cnf from its data directory and restart it.",
+            seen.uuid
+        ),
+    })
 }
 
 /// Returns the server's GTIDs that are not from this binlog's history.
@@ -80,13 +89,7 @@ fn backup_blockers(
 ) -> Vec<String> {
     let (executed, mut all) = (&server.seen.executed, Vec::new());
     let local = local_gtids(&server.seen, target);
-    let later = executed.minus(&target.expected).minus(&local);
-    if !later.is_empty() {
-        all.push(format!(
-            "The server already has transactions from after the target: {}. Restore an older backup.",
-            shown(&later)
-        ));
-    }
+    all.extend(later_blocker(&executed.minus(&local), target));
     if !local.is_empty() && server.seen.is_mariadb() {
         all.push(format!(
             "The server has logged transactions of its own, up to {}. If they came from loading the backup, \
@@ -101,7 +104,6 @@ fn backup_blockers(
             shown(&local)
         ));
     }
-    let missing = target.expected.minus(executed).minus(&target.available);
     if server.has_databases && !executed.intersects(&target.known) && !allows_local_changes {
         let remedy = match server.seen.is_mariadb() {
             true => {
@@ -113,19 +115,37 @@ fn backup_blockers(
         };
         all.push(format!(
             "The server has databases but none of the source's GTIDs, so it is not known where the backup \
-             ends. Set {remedy}."
+             ends. Give --backup-gtids, or set {remedy}. If a load was interrupted, start again with an \
+             empty server."
         ));
-    } else if !missing.is_empty() {
-        all.push(format!(
-            "Neither the backup nor the nodes or the archive have these transactions: {}. Restore a \
-             backup that contains them.",
-            shown(&missing)
-        ));
+    } else {
+        all.extend(gap_blocker(executed, target));
     }
     all
 }
 
-fn server_blockers(seen: &Observation, target: &Target) -> Vec<String> {
+pub(crate) fn later_blocker(executed: &GtidSet, target: &Target) -> Option<String> {
+    let later = executed.minus(&target.expected);
+    (!later.is_empty()).then(|| {
+        format!(
+            "The server already has transactions from after the target: {}. Restore an older backup.",
+            shown(&later)
+        )
+    })
+}
+
+pub(crate) fn gap_blocker(executed: &GtidSet, target: &Target) -> Option<String> {
+    let missing = target.expected.minus(executed).minus(&target.available);
+    (!missing.is_empty()).then(|| {
+        format!(
+            "Neither the backup nor the nodes or the archive have these transactions: {}. Restore a \
+             backup that contains them.",
+            shown(&missing)
+        )
+    })
+}
+
+pub(crate) fn server_blockers(seen: &Observation, target: &Target) -> Vec<String> {
     let mut all = Vec::new();
     if !seen.is_on("gtid_mode") && !seen.is_mariadb() {
         all.push(
@@ -215,4 +235,11 @@ pub(crate) fn channel_blockers(server: &Server<'_>) -> Vec<String> {
 
 pub(crate) fn shown(gtids: &GtidSet) -> String {
     printable(&gtids.to_string().replace('\n', ""))
+}
+
+pub(crate) fn refuse(blockers: Vec<String>) -> Result<(), RestoreError> {
+    if blockers.is_empty() {
+        return Ok(());
+    }
+    Err(RestoreError::Blocked(blockers))
 }

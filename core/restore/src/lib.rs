@@ -17,6 +17,7 @@ pub mod error;
 pub mod export;
 mod filters;
 pub mod guards;
+pub mod load;
 mod mariadb;
 pub mod position;
 mod run;
@@ -27,9 +28,12 @@ mod watch;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_source::Release;
 
+use self::error::RestoreError;
 pub use self::filters::ServiceTables;
 pub use self::guards::{arrival_guard, guards};
-pub use self::run::{Outcome, Restore, Settings, check, check_channels};
+pub use self::run::{
+    Outcome, Restore, Settings, check, check_channels, keep_replicating, stop_replicating,
+};
 pub use self::server::{Connection, Server};
 pub use self::watch::Progress;
 
@@ -47,6 +51,17 @@ pub struct Target {
     /// The release that wrote the last of them.
     pub release: Option<Release>,
     pub service_tables: ServiceTables,
+}
+
+impl Target {
+    /// Fails unless the binlog leads from a backup with these transactions to the target.
+    pub fn check_way_from(&self, backup: &GtidSet) -> Result<(), RestoreError> {
+        let blockers = [
+            checks::later_blocker(backup, self),
+            checks::gap_blocker(backup, self),
+        ];
+        checks::refuse(blockers.into_iter().flatten().collect())
+    }
 }
 
 /// Returns the major and minor version. MySQL does not replicate to an earlier series.

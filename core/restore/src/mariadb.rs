@@ -3,7 +3,7 @@
 //! `slave_ddl_exec_mode` is harmless: it lets `CREATE` and `DROP` succeed with the result that they
 //! had on the source.
 
-use kingbus_binlog::gtid::GtidSet;
+use kingbus_binlog::gtid::{Gtid, GtidSet};
 use kingbus_failover::mysql::Observation;
 
 use crate::Target;
@@ -89,6 +89,27 @@ pub(crate) fn binlog_blocker(
              be applied twice. Set gtid_slave_pos to the backup's position. If that binlog is from \
              before the backup was loaded, run RESET MASTER.",
             shown(&ahead)
+        )
+    })
+}
+
+/// A promoted source keeps the `gtid_slave_pos` that it had as a replica, and so does a physical backup of it.
+pub(crate) fn promotion_blocker(replicated: &GtidSet, target: &Target) -> Option<String> {
+    let known = target.known.domain_ends();
+    let is_promotion = |(domain, last): (u32, Gtid)| {
+        let next = Gtid {
+            gno: last.gno + 1,
+            ..last
+        };
+        let is_continued = known.get(&domain).is_some_and(|end| end.gno >= next.gno);
+        is_continued && target.known.contains(&last) && !target.known.contains(&next)
+    };
+    replicated.domain_ends().into_iter().any(is_promotion).then(|| {
+        format!(
+            "The server's gtid_slave_pos is {}, where another source took over. A physical backup of that \
+             source keeps this position, although it has later transactions. Give the backup's position with \
+             --backup-gtids. It is in xtrabackup_binlog_info or mariadb_backup_binlog_info.",
+            shown(replicated)
         )
     })
 }

@@ -7,7 +7,7 @@ use kingbus_binlog::gtid::GtidSet;
 use kingbus_failover::mysql::{Action, Privilege, StoreAccount, Threads};
 
 use crate::Target;
-use crate::checks::{blockers, channel_blockers, local_gtids, shown};
+use crate::checks::{blockers, channel_blockers, local_gtids, refuse, shown};
 use crate::error::RestoreError;
 use crate::server::Server;
 use crate::watch::{Failure, Progress, Watch};
@@ -26,6 +26,8 @@ pub struct Settings {
     pub workers: u16,
     /// Whether the server may have data that did not come from this binlog.
     pub allows_local_changes: bool,
+    /// Whether a backup's manifest or the operator has said where the backup ends.
+    pub is_position_confirmed: bool,
 }
 
 impl Settings {
@@ -36,6 +38,11 @@ impl Settings {
         } else {
             wanted
         }
+    }
+
+    fn unlimited_user(&self) -> &str {
+        let user = &self.account.user;
+        split_until(user).map_or(user, |(user, _)| user)
     }
 }
 
@@ -82,7 +89,7 @@ pub fn check(
             replica: replica.to_string(),
         });
     }
-    refuse(blockers(server, target, settings.allows_local_changes))?;
+    refuse(blockers(server, target, settings))?;
     if server.channel().is_some() || server.seen.executed.contains_set(&target.expected) {
         return Ok(!server.filters.is_empty());
     }
@@ -272,9 +279,27 @@ impl<'a> Restore<'a> {
     }
 }
 
+/// Lets a restored server follow the source beyond the target.
+pub fn keep_replicating(server: &mut Server<'_>, settings: &Settings) -> Result<(), RestoreError> {
+    remove_channel(server, settings)?;
+    check_channels(server)?;
+    let account = StoreAccount {
+        user: settings.unlimited_user().to_owned(),
+        ..settings.account.clone()
+    };
+    server.act(&Action::Connect(String::new()), &account)?;
+    server.act(&Action::Start(String::new(), Threads::Both), &account)
+}
+
+/// Removes the channel of [`keep_replicating`].
+pub fn stop_replicating(server: &mut Server<'_>, settings: &Settings) -> Result<(), RestoreError> {
+    server.own_user = Some(settings.unlimited_user().to_owned());
+    remove_channel(server, settings)
+}
+
 /// Removes the channel of a restore, if there is one. Afterwards the observed GTIDs are final.
 fn remove_channel(server: &mut Server<'_>, settings: &Settings) -> Result<(), RestoreError> {
-    server.refresh()?;
+    server.lock()?;
     if server.channel().is_some() {
         server.act(
             &Action::Stop(String::new(), Threads::Both),
@@ -285,11 +310,4 @@ fn remove_channel(server: &mut Server<'_>, settings: &Settings) -> Result<(), Re
         server.refresh()?;
     }
     Ok(())
-}
-
-fn refuse(blockers: Vec<String>) -> Result<(), RestoreError> {
-    match blockers.is_empty() {
-        true => Ok(()),
-        false => Err(RestoreError::Blocked(blockers)),
-    }
 }

@@ -1,5 +1,6 @@
 //! Defines the command line and dispatches its subcommands.
 
+mod backup;
 mod binlog;
 mod booleans;
 mod cdc;

@@ -18,6 +18,7 @@ mod service_writes;
 mod snapshot;
 mod unlogged;
 mod warnings;
+mod writes;
 mod xa;
 
 use std::fmt;
@@ -35,6 +36,7 @@ use self::decoder::{Decoder, Purpose};
 use self::input::Input;
 pub(crate) use self::memory::OUT_BYTES;
 pub use self::service_writes::ServiceWrites;
+pub use self::writes::{Write, Writes};
 use crate::event::{Encoding, Event};
 use crate::resume::LinePosition;
 use crate::routing::Routing;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use clap::{Args, Subcommand};
-use kingbus_archive::{FileScanner, Inventory, Manifest, RetainedStart};
+use kingbus_archive::{Backup, FileScanner, Inventory, ListedBackup, Manifest, RetainedStart};
 use kingbus_archive_storage::{Bucket, Download, Manifests};
 use kingbus_host::ArchiveId;
 use kingbus_platform::config::{self, user_input};
@@ -77,7 +77,7 @@ pub(crate) struct LocationArgs {
 
 impl LocationArgs {
     /// Opens the archive of the selected stream.
-    async fn open(&self) -> Result<Bucket> {
+    pub(crate) async fn open(&self) -> Result<Bucket> {
         let root = self.root()?;
         let Some(name) = self.stream.other() else {
             return Ok(root);
@@ -283,7 +283,7 @@ async fn get(bucket: &Bucket, names: &[String], to: &Path) -> Result<()> {
     }
 }
 
-/// Reads every archived file. Returns the file count and the problems found.
+/// Reads every archived file and backup. Returns the file count and the problems found.
 pub(crate) async fn verify(
     bucket: &Bucket,
     oldest: Option<&RetainedStart>,
@@ -300,7 +300,30 @@ pub(crate) async fn verify(
             Err(error) => problems.push(format!("{error:#}")),
         }
     }
+    let backups = contents.backups();
+    let unreadable = backups.unreadable().iter();
+    problems
+        .extend(unreadable.map(|(object, reason)| format!("{object} cannot be read: {reason}")));
+    let sizes = backups
+        .finished()
+        .iter()
+        .map(|listed| listed.backup.bytes());
+    let mut progress = Progress::new(sizes.fold(0, u64::saturating_add), rate);
+    for ListedBackup { backup, .. } in backups.finished() {
+        match check_backup(bucket, backup, &mut progress).await {
+            Ok(()) => progress.say(&format!("{} in the archive: OK", backup.name))?,
+            Err(error) => problems.push(format!("{error:#}")),
+        }
+    }
     Ok((files.len(), problems))
+}
+
+async fn check_backup(bucket: &Bucket, backup: &Backup, progress: &mut Progress) -> Result<()> {
+    let mut download = Download::of_backup(bucket, backup)?;
+    while let Some(block) = download.next().await? {
+        progress.add(&backup.name, block.len());
+    }
+    Ok(())
 }
 
 async fn check(bucket: &Bucket, file: &Arc<Manifest>, progress: &mut Progress) -> Result<()> {

@@ -3,5 +3,6 @@
 pub(crate) mod confirm;
 pub(crate) mod interrupt;
 pub(crate) mod output;
+pub(crate) mod output_file;
 pub(crate) mod progress;
 pub(crate) mod stall;

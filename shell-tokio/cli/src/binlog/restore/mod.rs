@@ -1,61 +1,69 @@
-//! Implements `kingbus restore`, which brings a server that holds a backup to a point in time and
-//! verifies the result. `kingbus_restore` decides the steps.
+//! Implements `kingbus restore`, which brings a backup to a point in time and verifies the result.
+//! `kingbus_restore` decides the steps.
 
-mod server_args;
-mod service_tables;
+mod export;
+pub(crate) mod job;
+pub(crate) mod point;
+pub(crate) mod server_args;
 mod steps;
 pub(crate) mod target;
+pub(crate) mod unpack;
+pub(crate) mod writes;
 
-use std::io::{IsTerminal, stderr};
-use std::net::IpAddr;
-use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Instant;
 
-use anyhow::{Context as _, Result, anyhow, bail};
+use anyhow::{Context as _, Result, bail};
 use clap::Args;
-use kingbus_admin_api::binlog::{Place, RestorePoint};
-use kingbus_api::completeness::Completeness;
-use kingbus_api::input::position::Position;
+use kingbus_admin_api::binlog::RestorePoint;
+use kingbus_archive::{Backup, Method};
+use kingbus_archive_storage::Bucket;
 use kingbus_binlog::gtid::GtidSet;
-use kingbus_log::state::catalog::SourceDefinition;
-use kingbus_platform::os;
-use kingbus_platform::secret::{Keys, Secret};
-use kingbus_restore::error::RestoreError;
-use kingbus_restore::{Outcome, Progress, Restore, Server, ServiceTables, Settings};
-use kingbus_sql_client::logins::Logins;
-use kingbus_sql_client::{Options, SqlClient};
+use kingbus_platform::os::timestamp;
+use kingbus_restore::Outcome;
+use kingbus_restore::position::gtids_in;
+use kingbus_restore::tables::TableCheck;
 use serde_json::json;
 
+use self::export::{ExportArgs, ExportFile};
+use self::job::{Access, Job, clock_time, transactions};
+use self::point::PointArgs;
 use self::server_args::{ChannelArgs, ServerArgs};
 pub(crate) use self::steps::RestorePointArgs;
-use super::find::{parse_position, search_statements};
+use crate::backup::location::{ArchiveArgs, NO_BACKUP, list_backups, named};
 use crate::client::node_args::NodeArgs;
 use crate::client::{Client, note};
 use crate::status::fetch_status;
 use crate::terminal::confirm::ConfirmArgs;
 use crate::terminal::interrupt::say_on_interrupt;
-use crate::terminal::output::done;
-use crate::terminal::progress::show;
+use crate::terminal::output::{Incomplete, done};
 
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
-
-/// The interval between progress lines when they go to a file.
-const LOG_INTERVAL: Duration = Duration::from_secs(10);
-
-/// The number of matching statements that an error lists.
-const MATCHES_SHOWN_MAX: usize = 10;
+const INTERRUPTED: &str = "Once its backup is loaded, the server continues up to the target. Run this command \
+    again without --from-backup to verify the result, or STOP REPLICA there to stop it. Its replica_parallel_* \
+    variables stay changed until it restarts.";
 
 #[derive(Debug, Args)]
 pub(crate) struct RestoreArgs {
     #[command(flatten)]
     point: PointArgs,
-    /// Number of parallel applier threads
-    #[arg(long, value_name = "N", default_value_t = 16)]
-    #[arg(value_parser = clap::value_parser!(u16).range(1..=1024))]
-    workers: u16,
+    /// First load the newest backup before the target from the archive. The server must have no tables
+    #[arg(long)]
+    from_backup: bool,
+    /// Use this backup instead of the newest
+    #[arg(long, value_name = "NAME", requires = "from_backup")]
+    backup: Option<String>,
+    /// Instead of using a server, unpack and prepare a physical backup in this empty directory
+    #[arg(long, value_name = "DIR", requires = "from_backup", conflicts_with_all = ["host", "export_tables"])]
+    data_dir: Option<PathBuf>,
+    /// The GTIDs at which the server's backup ends, if the server does not know them
+    #[arg(long, value_name = "GTIDS", conflicts_with = "from_backup", value_parser = gtids_in)]
+    backup_gtids: Option<GtidSet>,
     /// Accept a server with transactions or databases that did not come from this binlog
     #[arg(long)]
     allow_local_changes: bool,
+    #[command(flatten)]
+    export: ExportArgs,
     #[command(flatten)]
     confirm: ConfirmArgs,
     #[command(flatten)]
@@ -64,268 +72,195 @@ pub(crate) struct RestoreArgs {
     server: ServerArgs,
     #[command(flatten)]
     channel: ChannelArgs,
-}
-
-#[derive(Debug, Args)]
-#[group(required = true, multiple = false)]
-struct PointArgs {
-    /// Stop before this GTID, SCN, time or FILE:OFFSET
-    #[arg(long, value_name = "POSITION")]
-    before: Option<String>,
-    /// Stop before the one statement since the backup that contains this text
-    #[arg(long, value_name = "TEXT")]
-    before_statement: Option<String>,
-    /// Stop after this GTID or SCN, or with `latest` at the end of the stored binlog
-    #[arg(long, value_name = "POSITION")]
-    through: Option<String>,
+    #[command(flatten)]
+    archive: ArchiveArgs,
 }
 
 impl RestoreArgs {
     pub(crate) fn run(&self) -> Result<()> {
         let client = self.node.client()?;
-        let keys = Keys::new(&Secret::new(hex::encode(os::random::<[u8; 32]>())));
-        let server = self.server.definition(&keys)?;
-        // Searches and prompts can take long, so each phase has a connection of its own.
-        let (executed, local) = session(&server, &keys, &client, |server, local| {
-            kingbus_restore::check_channels(&server)?;
-            Ok((server.observation().executed.clone(), local))
-        })?;
-        let point = self.point.resolve(&client, &executed)?;
-        let mut target = target::target(&client, &point, &executed)?;
-        let settings = Settings {
-            account: self
-                .channel
-                .account((&self.node, client.address()), &point, local)?,
-            workers: Settings::safe_workers(self.workers, &point.executed.minus(&executed)),
-            allows_local_changes: self.allow_local_changes,
+        if let Some(directory) = &self.data_dir {
+            let (bucket, backup, point) = self.choose_backup(&client)?;
+            target::target(&client, &point, &backup.gtids)?.check_way_from(&backup.gtids)?;
+            return unpack::run(&bucket, &backup, &point, directory, &self.confirm);
+        }
+        let export = self.export.create()?;
+        let access = self.server.access(client)?;
+        let job = if self.from_backup {
+            self.load_backup(&access)?
+        } else {
+            self.check_server(&access)?
         };
-        let has_filters = session(&server, &keys, &client, |mut server, _| {
-            kingbus_restore::check(&mut server, &target, &settings).map_err(anyhow::Error::from)
-        })?;
-        match service_tables::search(&client, &target, &executed, has_filters) {
-            Ok(found) => target.service_tables = found,
-            Err(error) if has_filters => {
-                return Err(error.context("Cannot check the server's replication filters"));
-            }
-            // Without a filter, nothing can be lost.
-            Err(error) => note(&format!(
-                "warning: cannot search the binlog for service tables: {error:#}"
-            )),
-        }
-        target.service_tables.check(has_filters)?;
-        let plan = plan(&server, &point, &point.executed.minus(&executed), &settings)
-            + &service_tables_line(&target.service_tables)
-            + "The checks have created and removed a stopped replication channel, to see the filters.\n";
-        if !self.confirm.proceed("Restore?", || Ok(plan))? {
+        let Some(job) = job else {
             return Ok(());
-        }
-        say_on_interrupt(
-            "The server continues up to the target. Run this command again to verify the result, or STOP \
-             REPLICA there to stop it. Its replica_parallel_* variables stay changed until it restarts.",
+        };
+        note(
+            "If this command is interrupted, the server continues up to the target. Run it again without \
+             --from-backup to verify the result.",
         );
-        let began = Instant::now();
-        let Outcome { applied, caveat } = session(&server, &keys, &client, |server, _| {
-            let mut restore = Restore::start(server, &target, &settings)?;
-            note(
-                "If this command is interrupted, the server continues up to the target. Run it \
-                 again to verify the result.",
-            );
-            follow(&mut restore).map_err(|error| match &point.last {
-                Some(last) => anyhow!(
-                    "{error:#}\nTo resume, restore again with --through {}.",
-                    last.gtid
-                ),
-                None => error,
-            })?;
-            restore.finish().map_err(anyhow::Error::from)
+        self.finish(&job, export)
+    }
+
+    fn choose_backup(&self, client: &Client) -> Result<(Bucket, Arc<Backup>, RestorePoint)> {
+        let bucket = self.archive.open(&self.node, client)?;
+        let backups = list_backups(&bucket)?;
+        let stored = fetch_status(client)?.status.executed;
+        let eligible = match &self.backup {
+            Some(name) => vec![named(&backups, name)?],
+            None => backups.before(&stored).collect(),
+        };
+        let oldest = eligible.last().context(NO_BACKUP)?;
+        let starts = Vec::from_iter(eligible.iter().map(|backup| &backup.gtids));
+        let point = self.point.resolve(client, &starts)?;
+        let mut earlier = eligible
+            .iter()
+            .filter(|backup| point.executed.contains_set(&backup.gtids));
+        let backup = earlier.next().with_context(|| {
+            format!(
+                "The target is before {}, which was taken {} UTC. `kingbus backup list` shows all backups.",
+                oldest.name,
+                timestamp::seconds_text(oldest.taken_s)
+            )
         })?;
+        if let Some(caveat) = &backup.caveat {
+            note(&format!("warning: {}: {caveat}.", backup.name));
+        }
+        Ok((bucket, Arc::clone(backup), point))
+    }
+
+    /// Loads a backup, and checks the server. Returns `None` after a dry run.
+    fn load_backup<'a>(&self, access: &'a Access) -> Result<Option<Job<'a>>> {
+        let (bucket, backup, point) = self.choose_backup(&access.client)?;
+        if backup.method != Method::Dump {
+            bail!(unpack::advice(&backup));
+        }
+        let mut job = Job::new(
+            access,
+            point,
+            backup.gtids.clone(),
+            &self.channel,
+            &self.node,
+        )?;
+        job.check_load(&bucket, &backup)?;
+        let plan = format!(
+            "{}{}The server gets the backup's accounts and GTIDs in place of its own. This account keeps its \
+             password.\n",
+            unpack::backup_line(&backup),
+            job.plan()
+        );
+        if !self.confirm.proceed("Restore?", || Ok(plan))? {
+            return Ok(None);
+        }
+        say_on_interrupt(INTERRUPTED);
+        job.load(&bucket, &backup)?;
+        note(&format!("Loaded {}.", backup.name));
+        job.check().context(
+            "The backup is loaded. Correct this, and run the command again without --from-backup",
+        )?;
+        Ok(Some(job))
+    }
+
+    /// Checks a server that holds a backup. Returns `None` after a dry run.
+    fn check_server<'a>(&self, access: &'a Access) -> Result<Option<Job<'a>>> {
+        let own = access.session(|server| {
+            kingbus_restore::check_channels(&server)?;
+            Ok(server.observation().executed.clone())
+        })?;
+        let mut executed = own.clone();
+        if let Some(position) = &self.backup_gtids {
+            let stored = fetch_status(&access.client)?.status.executed;
+            executed.union(&stored.through(position));
+        }
+        let sets_position = executed != own;
+        let point = self.point.resolve(&access.client, &[&executed])?;
+        let mut job = Job::new(access, point, executed, &self.channel, &self.node)?;
+        job.settings.allows_local_changes = self.allow_local_changes;
+        job.settings.is_position_confirmed = self.backup_gtids.is_some();
+        let remark = if sets_position {
+            job.check_position()?;
+            "The server is given the backup's GTIDs first. The other checks follow that.\n"
+        } else {
+            job.check()?;
+            "The checks have created and removed a stopped replication channel, to see the filters.\n"
+        };
+        if !self
+            .confirm
+            .proceed("Restore?", || Ok(job.plan() + remark))?
+        {
+            return Ok(None);
+        }
+        say_on_interrupt(INTERRUPTED);
+        if sets_position {
+            job.set_position()?;
+            job.check()?;
+        }
+        Ok(Some(job))
+    }
+
+    fn finish(&self, job: &Job<'_>, export: Option<ExportFile>) -> Result<()> {
+        let began = Instant::now();
+        let Outcome { applied, caveat } = job.roll_forward()?;
         if let Some(caveat) = caveat {
             note(caveat);
         }
-        let text = format!(
-            "Applied {} in {}. Verified: the server's GTIDs are exactly those of the target.",
+        let tables = job.verify_tables();
+        let problem = tables
+            .as_ref()
+            .ok()
+            .and_then(|check| check.problem(self.from_backup));
+        let mut text = format!(
+            "Applied {} in {}. {}",
             transactions(applied),
-            clock_time(began.elapsed().as_secs())
+            clock_time(began.elapsed().as_secs()),
+            verdict(&tables, problem.is_some())
         );
-        done(
-            &text,
-            json!({ "applied": applied, "executed": point.executed.to_string() }),
-        )
+        let mut fields = json!({
+            "applied": applied,
+            "executed": job.point.executed.to_string(),
+            "verified_tables": tables.as_ref().ok().map(|check| check.matching),
+            "table_problem": problem,
+        });
+        if let Some(file) = export {
+            let (summary, rows) = file.write(job.access).map_err(|error| {
+                anyhow::anyhow!(
+                    "{error:#}\nThe server is at the target. To export from it, run this command again without \
+                     --from-backup."
+                )
+            })?;
+            text = format!("{text}\n{summary}");
+            fields["exported_rows"] = rows.into();
+        }
+        done(&text, fields)?;
+        match problem {
+            Some(problem) => Err(Incomplete(format!(
+                "The server does not have the source's tables, so its backup was incomplete. {problem}"
+            ))
+            .into()),
+            None => Ok(()),
+        }
     }
 }
 
-impl PointArgs {
-    /// Returns the point for a server that has `executed`.
-    fn resolve(&self, client: &Client, executed: &GtidSet) -> Result<RestorePoint> {
-        let node = fetch_status(client)?;
-        if node.status.executed.is_empty() {
-            if node.overview.is_some() {
-                bail!("the stream 'default' has no binlog. Choose another one with --stream");
-            }
-            bail!(
-                "this node has no binlog. To restore from an archive, stop the node and run \
-                        `kingbus import --archive` first"
-            );
+/// Says exactly what has been verified.
+fn verdict(tables: &Result<TableCheck>, has_problem: bool) -> String {
+    const GTIDS: &str = "the server's GTIDs are exactly those of the target";
+    match tables {
+        Ok(_) if has_problem => {
+            "Its GTIDs are those of the target, but its tables are not.".to_owned()
         }
-        let point = match (&self.before, &self.through, &self.before_statement) {
-            (Some(text), _, _) => target::before(client, &parse_position(client, text)?)?,
-            (_, Some(text), _) => {
-                let position = parse_position(client, text)?;
-                if position == Position::Latest
-                    && let Completeness::Unknown(reason) =
-                        Completeness::of(&fetch_status(client)?.status, Some(0))
-                {
-                    note(&format!(
-                        "warning: the source may have committed more: {reason}"
-                    ));
-                }
-                target::through(client, &position)?
-            }
-            (_, _, text) => {
-                let position =
-                    only_statement(client, text.as_deref().unwrap_or_default(), executed)?;
-                target::before(client, &position)?
-            }
-        };
-        if let Some(ambiguity) = target::ambiguity(&point) {
-            bail!(ambiguity);
-        }
-        Ok(point)
-    }
-}
-
-/// Finds the one transaction with this text that a server has not applied.
-fn only_statement(client: &Client, text: &str, executed: &GtidSet) -> Result<Position> {
-    let files = target::files_after(client, executed)?;
-    let mut found = search_statements(client, &files, (text, true), MATCHES_SHOWN_MAX)?;
-    found.retain(|one| !executed.contains(&one.gtid));
-    match found.as_slice() {
-        [only] => {
-            note(&format!("Found {}", only.summary()));
-            Ok(Position::Gtid(only.gtid))
-        }
-        [] => Err(anyhow!(
-            "No statement since the backup contains `{text}`. Look for it with `kingbus find --text`, \
-             and check that this server holds an older backup and is not the source."
-        )),
-        all => bail!(all.iter().fold(
+        Ok(check) => {
+            let others = match check.missing_databases_text() {
+                names if names.is_empty() => names,
+                names => format!("\nNot restored, because the backup does not have them: {names}."),
+            };
             format!(
-                "Several statements contain `{text}`. Choose one, and give its GTID to --before:"
-            ),
-            |text, one| format!("{text}\n  {}", one.summary()),
-        )),
-    }
-}
-
-/// Connects to the server and runs `work`, which also gets this machine's address.
-fn session<T>(
-    server: &SourceDefinition,
-    keys: &Keys,
-    node: &Client,
-    work: impl FnOnce(Server<'_>, IpAddr) -> Result<T>,
-) -> Result<T> {
-    let stored = fetch_status(node)?.status.executed;
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build();
-    let runtime = runtime.context("Cannot start the runtime")?;
-    let mut client = runtime.block_on(SqlClient::connect(
-        server,
-        keys,
-        &Logins::default(),
-        Options::default(),
-    ))?;
-    let local = client.local;
-    let mut connection = |statement: &str| {
-        runtime
-            .block_on(client.query(statement))
-            .map_err(|error| RestoreError::Connection(error.into()))
-    };
-    let result = Server::inspect(&mut connection, &stored)
-        .map_err(anyhow::Error::from)
-        .and_then(|server| work(server, local));
-    runtime.block_on(client.close());
-    result
-}
-
-fn plan(
-    server: &SourceDefinition,
-    point: &RestorePoint,
-    needed: &GtidSet,
-    settings: &Settings,
-) -> String {
-    let line = |label: &str, place: &Option<Place>| match place {
-        Some(place) => format!("{label}{}, committed {}\n", place.gtid, place.committed),
-        None => String::new(),
-    };
-    format!(
-        "Server:          {}:{}\n\
-         To apply:        {} from {}:{}, with {} workers\n{}{}",
-        server.host,
-        server.port,
-        transactions(needed.count()),
-        settings.account.host,
-        settings.account.port,
-        settings.workers,
-        line("Stop after:      ", &point.last),
-        line("Stop before:     ", &point.next),
-    )
-}
-
-fn service_tables_line(tables: &ServiceTables) -> String {
-    match tables.mixed {
-        Some(gtid) => format!(
-            "Service tables:  must exist on the server, because a statement in {gtid} may also write user \
-             data\n"
-        ),
-        None if tables.patterns.is_empty() => String::new(),
-        None => format!(
-            "Service tables:  skipping {}\n",
-            tables.ignored().join(", ")
-        ),
-    }
-}
-
-/// Shows the progress until the server has reached the target.
-fn follow(restore: &mut Restore<'_>) -> Result<()> {
-    let (began, mut logged) = (Instant::now(), Instant::now());
-    loop {
-        let polled = restore.poll(began.elapsed().as_millis() as u64);
-        let Ok(Some(Progress {
-            applied,
-            total,
-            left_s,
-        })) = polled
-        else {
-            show("");
-            return polled.map(drop).map_err(anyhow::Error::from);
-        };
-        let percent = u128::from(applied) * 100 / u128::from(total);
-        let left = left_s.map(|seconds| format!(", about {} left", clock_time(seconds)));
-        let line = format!(
-            "{applied} of {total} transactions ({percent} %){}",
-            left.unwrap_or_default()
-        );
-        if stderr().is_terminal() {
-            show(&line);
-        } else if logged.elapsed() >= LOG_INTERVAL {
-            logged = Instant::now();
-            note(&line);
+                "Verified: {GTIDS}, and {} table(s) have the columns that they had on the source. Rows were \
+                 not compared.{others}",
+                check.matching
+            )
         }
-        sleep(POLL_INTERVAL);
+        Err(reason) => {
+            format!("Verified: {GTIDS}. Its tables were not checked, because {reason:#}.")
+        }
     }
-}
-
-/// Formats a duration as `H:MM:SS`.
-fn clock_time(seconds: u64) -> String {
-    format!(
-        "{}:{:02}:{:02}",
-        seconds / 3_600,
-        seconds / 60 % 60,
-        seconds % 60
-    )
-}
-
-fn transactions(count: u64) -> String {
-    format!("{count} transaction{}", if count == 1 { "" } else { "s" })
 }

@@ -11,22 +11,25 @@ use kingbus_admin_api::headers::is_loopback;
 use kingbus_api::dump::user_until;
 use kingbus_api::streams::{DEFAULT, login_name};
 use kingbus_failover::mysql::StoreAccount;
-use kingbus_log::state::catalog::SourceDefinition;
 use kingbus_platform::config::new_source::NewSource;
 use kingbus_platform::config::user_input;
-use kingbus_platform::secret::{Keys, Secret};
+use kingbus_platform::secret::Secret;
 
+use super::job::Access;
+use crate::client::Client;
 use crate::client::node_args::NodeArgs;
 use crate::option_files::{prompt, secret};
-use crate::source::replica_sql::check_password_length;
+use crate::servers::connections::Connections;
+use crate::servers::server_at;
+use crate::source::replica_sql::check_replication_password;
 use crate::source::tls_args::TlsArgs;
 
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Server to restore")]
 pub(super) struct ServerArgs {
-    /// Host of the MySQL server that holds the backup
-    #[arg(long, value_name = "HOST[:PORT]")]
-    host: String,
+    /// Host of the MySQL server that holds the backup, or is to get it
+    #[arg(long, value_name = "HOST[:PORT]", required_unless_present = "data_dir")]
+    host: Option<String>,
     /// Its TCP port [default: 3306]
     #[arg(long)]
     port: Option<u16>,
@@ -41,8 +44,12 @@ pub(super) struct ServerArgs {
 }
 
 impl ServerArgs {
-    /// Returns the server, with its secrets sealed by `keys`.
-    pub(super) fn definition(&self, keys: &Keys) -> Result<SourceDefinition> {
+    pub(super) fn access(&self, client: Client) -> Result<Access> {
+        let host = self
+            .host
+            .as_deref()
+            .expect("it is required without --data-dir");
+        let address = server_at(host, self.port)?;
         let given = secret(
             self.password_file.as_ref(),
             "--password-file",
@@ -50,23 +57,30 @@ impl ServerArgs {
         )?;
         let password = match given {
             Some(password) => password,
-            None => prompt(&format!("Password of {} on {}", self.user, self.host))?
-                .unwrap_or(Secret::new("")),
+            None => {
+                prompt(&format!("Password of {} on {host}", self.user))?.unwrap_or(Secret::new(""))
+            }
         };
-        let server = NewSource {
-            host: Some(self.host.clone()),
-            port: self.port,
+        let connections = Connections::new(NewSource {
             user: Some(self.user.clone()),
             password: Some(password.reveal().to_owned()),
             ..self.tls.settings()?
-        };
-        server.apply(None, keys).map_err(anyhow::Error::from)
+        })?;
+        Ok(Access {
+            client,
+            connections,
+            address,
+        })
     }
 }
 
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Replication from the node")]
-pub(super) struct ChannelArgs {
+pub(crate) struct ChannelArgs {
+    /// Number of parallel applier threads
+    #[arg(long, value_name = "N", default_value_t = 16)]
+    #[arg(value_parser = clap::value_parser!(u16).range(1..=1024))]
+    pub(super) workers: u16,
     /// The node's MySQL port, as the server reaches it [default: on the host of --admin]
     #[arg(long = "node", value_name = "HOST[:PORT]")]
     address: Option<String>,
@@ -114,7 +128,7 @@ impl ChannelArgs {
         let password = password.with_context(|| format!(
             "The password of the node's account {user} is needed. Give {option}, or set {variable}."
         ))?;
-        check_password_length(&password)?;
+        check_replication_password(&password)?;
         Ok(StoreAccount {
             host: host.trim_matches(['[', ']']).to_owned(),
             port,

@@ -1,0 +1,198 @@
+//! Prepares an empty server for a dump, and gives a server the GTIDs of its backup.
+//!
+//! The GTIDs are set last, so that no later restore accepts a server whose load was interrupted.
+
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_failover::mysql::printable;
+use kingbus_source::Release;
+
+use crate::checks::{channel_blockers, identity_blocker, refuse, server_blockers};
+use crate::error::RestoreError;
+use crate::server::Server;
+use crate::{Target, mariadb, series};
+
+const PRIVILEGES: [&str; 14] = [
+    "SELECT",
+    "INSERT",
+    "DELETE",
+    "CREATE",
+    "DROP",
+    "ALTER",
+    "LOCK TABLES",
+    "CREATE TEMPORARY TABLES",
+    "CREATE VIEW",
+    "CREATE ROUTINE",
+    "ALTER ROUTINE",
+    "TRIGGER",
+    "PROCESS",
+    "SUPER",
+];
+
+const ANY_TABLE: &str = "SELECT CONCAT(TABLE_SCHEMA, '.', TABLE_NAME) FROM information_schema.tables \
+    WHERE TABLE_SCHEMA NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema') LIMIT 1";
+
+const ANY_REPLICA: &str =
+    "SELECT HOST FROM information_schema.processlist WHERE COMMAND LIKE 'Binlog Dump%' LIMIT 1";
+
+/// The session is idle during the load.
+const SESSION: &str = "SET SESSION wait_timeout = 2592000, sql_log_bin = 0";
+
+/// With these, the server accepts any row and any function that the source did.
+const VARIABLES: [(&str, &str); 2] = [
+    ("max_allowed_packet", "1073741824"),
+    ("log_bin_trust_function_creators", "ON"),
+];
+
+/// A server into which a dump is being loaded.
+pub struct Load<'a> {
+    server: Server<'a>,
+}
+
+/// Fails with every reason not to load a dump from a server of this release, and to roll it forward.
+pub fn check_empty(
+    server: &mut Server<'_>,
+    target: &Target,
+    dumped: Release,
+) -> Result<(), RestoreError> {
+    server.lock()?;
+    refuse(Vec::from_iter(identity_blocker(&server.seen, target)))?;
+    let mut all = channel_blockers(server);
+    if let Some(table) = server.value(ANY_TABLE)? {
+        all.push(format!(
+            "The server has tables, such as {}. Use an empty one. If it has a loaded backup, omit \
+             --from-backup to roll that forward.",
+            printable(&table)
+        ));
+    }
+    if let Some(replica) = server.value(ANY_REPLICA)? {
+        all.push(format!(
+            "{} reads the server's binlog. Use a server that is not in service.",
+            printable(&replica)
+        ));
+    }
+    let seen = &server.seen;
+    let (major, minor) = series(dumped);
+    if series(seen.release()) != (major, minor) {
+        all.push(format!(
+            "The backup has the accounts of version {major}.{minor}, and the server runs {}. Use \
+             {major}.{minor}.",
+            seen.version
+        ));
+    }
+    if seen.is_on("read_only") {
+        all.push("The server is read-only. Run SET GLOBAL read_only = OFF.".to_owned());
+    }
+    let has = |name: &&str| seen.privileges.contains(*name);
+    if !has(&"ALL PRIVILEGES") && !PRIVILEGES.iter().all(has) {
+        all.push("The account cannot load a dump. Use one with all privileges.".to_owned());
+    }
+    all.extend(mariadb::setting_blockers(seen));
+    all.extend(server_blockers(seen, target));
+    refuse(all)
+}
+
+impl<'a> Load<'a> {
+    /// Clears the server's GTIDs, stops its scheduled events, and sets aside the account of this session.
+    pub fn begin(
+        mut server: Server<'a>,
+        target: &Target,
+        dumped: Release,
+    ) -> Result<Load<'a>, RestoreError> {
+        check_empty(&mut server, target, dumped)?;
+        server.execute(SESSION)?;
+        if server.seen.is_on("event_scheduler") {
+            server.set("event_scheduler", "OFF")?;
+        }
+        for (name, value) in VARIABLES {
+            server.set(name, value)?;
+        }
+        if server.seen.is_on("log_bin") || !server.seen.is_mariadb() {
+            server.execute(server.seen.release().reset_binlog())?;
+        }
+        if server.seen.is_mariadb() {
+            server.execute("SET GLOBAL gtid_slave_pos = ''")?;
+        }
+        for table in account_tables(server.seen.release()) {
+            server.execute(&format!(
+                "CREATE TEMPORARY TABLE mysql.own_{table} ENGINE = InnoDB AS SELECT * FROM mysql.{table} \
+                 WHERE CAST(CONCAT(User, '@', Host) AS BINARY) = CAST(CURRENT_USER() AS BINARY)"
+            ))?;
+        }
+        Ok(Load { server })
+    }
+
+    /// Activates the backup's accounts, except that this session's keeps its password and its privileges.
+    pub fn finish(mut self, gtids: &GtidSet) -> Result<(), RestoreError> {
+        let server = &mut self.server;
+        for table in account_tables(server.seen.release()) {
+            server.execute(&format!(
+                "REPLACE INTO mysql.{table} SELECT * FROM mysql.own_{table}"
+            ))?;
+            server.execute(&format!("DROP TEMPORARY TABLE mysql.own_{table}"))?;
+        }
+        server.execute("FLUSH NO_WRITE_TO_BINLOG PRIVILEGES")?;
+        for (name, _) in VARIABLES {
+            let previous = server.seen.variable(name).to_owned();
+            server.set(name, &previous)?;
+        }
+        server.refresh()?;
+        if !server.seen.executed.is_empty() {
+            return Err(RestoreError::ClientWrites);
+        }
+        add_gtids(server, gtids)
+    }
+}
+
+/// Fails unless a server may be told where its backup ends.
+pub fn check_gtids(server: &mut Server<'_>, target: &Target) -> Result<(), RestoreError> {
+    server.lock()?;
+    let mut all = Vec::from_iter(identity_blocker(&server.seen, target));
+    if !server.has_databases {
+        all.push("The server has no databases. Start it on the backup's data first.".to_owned());
+    }
+    all.extend(channel_blockers(server));
+    refuse(all)
+}
+
+/// Records on a server that it has these transactions. It never moves a position back.
+pub fn set_gtids(
+    server: &mut Server<'_>,
+    target: &Target,
+    gtids: &GtidSet,
+) -> Result<(), RestoreError> {
+    check_gtids(server, target)?;
+    add_gtids(server, gtids)
+}
+
+fn add_gtids(server: &mut Server<'_>, gtids: &GtidSet) -> Result<(), RestoreError> {
+    let seen = &server.seen;
+    let missing = gtids.minus(&seen.executed);
+    if missing.is_empty() {
+        return Ok(());
+    }
+    let statement = if seen.is_mariadb() {
+        let mut all = gtids.clone();
+        all.union(&seen.replicated);
+        format!("SET GLOBAL gtid_slave_pos = '{}'", all.position())
+    } else if series(seen.release()) >= (8, 0) {
+        format!("SET GLOBAL gtid_purged = '+{missing}'")
+    } else {
+        let mut all = gtids.clone();
+        all.union(&seen.executed);
+        server.execute("RESET MASTER")?;
+        format!("SET GLOBAL gtid_purged = '{all}'")
+    };
+    server.execute(&statement)?;
+    server.refresh()
+}
+
+/// Returns the tables with an account's password and global privileges.
+fn account_tables(release: Release) -> &'static [&'static str] {
+    if release.flavor().is_mariadb() {
+        &["global_priv"]
+    } else if release.has_dynamic_privileges() {
+        &["user", "global_grants"]
+    } else {
+        &["user"]
+    }
+}

@@ -1,0 +1,87 @@
+//! Opens the archive of a node's stream, for the commands that need both.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use anyhow::{Context as _, Result, bail};
+use clap::Args;
+use kingbus_admin_api::binlog::ArchiveStatus;
+use kingbus_admin_api::endpoints;
+use kingbus_archive::{Backup, Backups, Contents};
+use kingbus_archive_storage::{Bucket, Manifests};
+use kingbus_host::ArchiveId;
+use kingbus_platform::config::{self, user_input};
+
+use crate::binlog::archive::{block_on, open};
+use crate::client::Client;
+use crate::client::node_args::NodeArgs;
+
+pub(crate) const NO_BACKUP: &str =
+    "The archive has no intact backup of this stream. Take one with `kingbus backup create`.";
+
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Archive")]
+pub(crate) struct ArchiveArgs {
+    /// The archive's URL or path on this host [default: archive.url of the configuration, or else the node's]
+    #[arg(long, value_name = "URL", env = "KINGBUS_ARCHIVE")]
+    url: Option<String>,
+    /// File of encryption keys [default: archive.key_file of the configuration, unless --url is given]
+    #[arg(long, value_name = "FILE")]
+    key_file: Option<PathBuf>,
+}
+
+impl ArchiveArgs {
+    pub(crate) fn open(&self, node: &NodeArgs, client: &Client) -> Result<Bucket> {
+        let url = client.get(&endpoints::ARCHIVE)?.url;
+        let url =
+            url.context("The node has no archive. Add an [archive] section to its configuration.")?;
+        let stream = url
+            .rsplit_once(&format!("/{}/", config::stream::DIRECTORY))
+            .filter(|_| node.stream.other().is_some())
+            .and_then(|(root, directory)| Some((root, ArchiveId::parse(directory)?)));
+        let configured = || {
+            let file = node.cluster.config();
+            let Ok(text) = user_input::read(&file) else {
+                return Ok(None);
+            };
+            config::Archive::parse(&text).with_context(|| file.display().to_string())
+        };
+        let mut settings = match &self.url {
+            Some(url) => config::Archive::at(url).context("--url")?,
+            None => match configured()? {
+                Some(settings) => settings,
+                None => config::Archive::at(stream.as_ref().map_or(&url, |(root, _)| root))?,
+            },
+        };
+        if let Some((_, id)) = stream {
+            settings = settings.of_stream(&id.name, id.stream);
+        }
+        open(settings, self.key_file.as_deref())
+    }
+}
+
+/// Lists all backups, but only the newest binlog file.
+pub(crate) fn list_newest(bucket: &Bucket) -> Result<Contents> {
+    block_on(async { Ok(Manifests::default().update(&bucket.reopen()?, 1).await?) })
+}
+
+pub(crate) fn list_backups(bucket: &Bucket) -> Result<Backups> {
+    Ok(list_newest(bucket)?.backups().clone())
+}
+
+/// Returns a backup that can be read.
+pub(crate) fn named<'a>(backups: &'a Backups, name: &str) -> Result<&'a Arc<Backup>> {
+    let listed = backups.get(name);
+    let listed =
+        listed.with_context(|| format!("There is no backup {name}. See `kingbus backup list`."))?;
+    if let Some(corruption) = &listed.corruption {
+        bail!("{name} cannot be restored: {corruption}.");
+    }
+    Ok(&listed.backup)
+}
+
+/// Makes the node list the storage again, and returns what it has found.
+pub(super) fn refreshed_status(client: &Client) -> Result<ArchiveStatus> {
+    client.call(&endpoints::ARCHIVED_FILES)?;
+    Ok(client.get(&endpoints::ARCHIVE)?)
+}

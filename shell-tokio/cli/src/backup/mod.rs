@@ -1,0 +1,4 @@
+//! Finds backups and runs their tools.
+
+pub(crate) mod location;
+pub(crate) mod tool;

@@ -1,0 +1,92 @@
+//! Runs a backup tool, and streams its output to the archive.
+
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, ensure};
+use kingbus_archive_storage::BackupUpload;
+use kingbus_platform::config::units;
+use kingbus_platform::os;
+use kingbus_provision::Tools;
+use kingbus_source::Release;
+use tokio::io::AsyncReadExt as _;
+use tokio::time::timeout;
+
+use crate::servers::dump::release_of;
+use crate::terminal::progress;
+
+pub(crate) const MARIADB_BACKUP: &str = "mariadb-backup";
+
+/// A dump starts with a global lock. While it waits for that behind a long query, all writes wait too.
+pub(super) const LOCK_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A tool that writes nothing for this long is hung.
+pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(3_600);
+
+const READ_BYTES: usize = 1 << 20;
+
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Runs a tool to its end, and passes its output to `upload` and to `each`. It has `start_timeout` for its
+/// first byte. Returns when that came, in Unix seconds.
+pub(super) async fn stream(
+    mut command: Command,
+    start_timeout: Duration,
+    upload: &mut BackupUpload,
+    mut each: impl FnMut(&[u8]),
+) -> Result<u64> {
+    let name = command.get_program().to_string_lossy().into_owned();
+    command.stdin(Stdio::null()).stdout(Stdio::piped());
+    let mut command = tokio::process::Command::from(command);
+    let mut child = command.kill_on_drop(true).spawn().context(name.clone())?;
+    let mut output = child.stdout.take().expect("it is piped");
+    // The default of 64 kB would stop the tool whenever a block is compressed. It is only an optimization.
+    let _ = rustix::pipe::fcntl_setpipe_size(&output, READ_BYTES);
+    let mut buffer = vec![0; READ_BYTES];
+    let (mut total, mut first_s, mut shown) = (0, None, Instant::now());
+    loop {
+        let limit = first_s.map_or(start_timeout, |_| STALL_TIMEOUT);
+        let len = timeout(limit, output.read(&mut buffer)).await.map_err(|_| {
+            anyhow::anyhow!(
+                "{name} has written nothing for {} s. It may be waiting for a long query; see SHOW PROCESSLIST.",
+                limit.as_secs()
+            )
+        })??;
+        if len == 0 {
+            break;
+        }
+        first_s.get_or_insert_with(os::unix_time);
+        each(&buffer[..len]);
+        upload.take(&buffer[..len]).await?;
+        total += len as u64;
+        if shown.elapsed() >= PROGRESS_INTERVAL {
+            shown = Instant::now();
+            progress::show(&format!("{} backed up", units::bytes(total)));
+        }
+    }
+    progress::show("");
+    let ended = timeout(STALL_TIMEOUT, child.wait()).await;
+    let status = ended.with_context(|| format!("{name} does not exit"))??;
+    ensure!(status.success(), "{name} has failed ({status}).");
+    first_s.with_context(|| format!("{name} has written nothing to its standard output."))
+}
+
+/// Finds the `mariadb-backup` for a server of this version.
+pub(crate) fn mariadb_backup_for(server_version: &str) -> Result<Tools> {
+    let server = Release::of(server_version);
+    ensure!(
+        server.flavor().is_mariadb(),
+        "{MARIADB_BACKUP} works only with MariaDB. For XtraBackup, give its command after `--`."
+    );
+    let release = release_of(MARIADB_BACKUP, server.flavor())?;
+    let Release([major, minor, _]) = server;
+    ensure!(
+        release.0[..2] == [major, minor],
+        "The {MARIADB_BACKUP} on the PATH is not of version {major}.{minor}, as the server is."
+    );
+    Ok(Tools {
+        dump: MARIADB_BACKUP.to_owned(),
+        client: String::new(),
+        release,
+    })
+}

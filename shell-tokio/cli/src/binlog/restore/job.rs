@@ -1,0 +1,324 @@
+//! Performs the phases of a restore on one server. Searches and prompts can take long, so each phase has a
+//! connection of its own.
+
+use std::io::{IsTerminal, stderr};
+use std::net::IpAddr;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, anyhow};
+use kingbus_admin_api::binlog::{Place, RestorePoint};
+use kingbus_admin_api::cdc::WantedTables;
+use kingbus_admin_api::endpoints;
+use kingbus_api::schema::KnownTable;
+use kingbus_archive::Backup;
+use kingbus_archive_storage::{Bucket, Download};
+use kingbus_base::version::Version;
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_log::state::failover_state;
+use kingbus_restore::error::RestoreError;
+use kingbus_restore::load::{self, Load};
+use kingbus_restore::tables::{TableCheck, Tables};
+use kingbus_restore::{Outcome, Progress, Restore, Server, ServiceTables, Settings, Target};
+use kingbus_source::Release;
+use kingbus_sql_client::Options;
+
+use super::server_args::ChannelArgs;
+use super::{target, writes};
+use crate::binlog::archive::block_on;
+use crate::client::node_args::NodeArgs;
+use crate::client::{Client, note};
+use crate::servers::connections::{Connection, Connections};
+use crate::servers::dump::{Loader, find_tools};
+use crate::status::fetch_status;
+use crate::terminal::progress::{self, show};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The interval between progress lines when they go to a file.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
+
+/// A server and the way to it.
+pub(crate) struct Access {
+    pub(crate) client: Client,
+    pub(crate) connections: Connections,
+    pub(crate) address: failover_state::Server,
+}
+
+/// The restore of one server to one point.
+pub(crate) struct Job<'a> {
+    pub(crate) access: &'a Access,
+    pub(crate) point: RestorePoint,
+    pub(crate) settings: Settings,
+    /// The transactions of the backup, and of an earlier attempt.
+    executed: GtidSet,
+    target: Target,
+}
+
+impl Access {
+    pub(crate) fn connect(&self) -> Result<Connection> {
+        self.connections
+            .open(&self.address, Options::default().timeout, &[] as &[&str])
+    }
+
+    pub(crate) fn session<T>(&self, work: impl FnOnce(Server<'_>) -> Result<T>) -> Result<T> {
+        self.session_on(&mut self.connect()?, work)
+    }
+
+    pub(super) fn session_on<T>(
+        &self,
+        connection: &mut Connection,
+        work: impl FnOnce(Server<'_>) -> Result<T>,
+    ) -> Result<T> {
+        let stored = fetch_status(&self.client)?.status.executed;
+        let mut query = |statement: &str| {
+            let reply = connection.query(statement);
+            reply.map_err(|error| RestoreError::Connection(error.into()))
+        };
+        work(Server::inspect(&mut query, &stored)?)
+    }
+
+    /// Returns this machine's address as the server sees it.
+    fn local_address(&self) -> Result<IpAddr> {
+        Ok(self.connect()?.client().local)
+    }
+}
+
+impl<'a> Job<'a> {
+    /// Plans the way to a point for a server that has, or will have, `executed`.
+    pub(crate) fn new(
+        access: &'a Access,
+        point: RestorePoint,
+        executed: GtidSet,
+        channel: &ChannelArgs,
+        node: &NodeArgs,
+    ) -> Result<Job<'a>> {
+        let admin = (node, access.client.address());
+        Ok(Job {
+            target: target::target(&access.client, &point, &executed)?,
+            settings: Settings {
+                account: channel.account(admin, &point, access.local_address()?)?,
+                workers: Settings::safe_workers(channel.workers, &point.executed.minus(&executed)),
+                allows_local_changes: false,
+                is_position_confirmed: false,
+            },
+            access,
+            point,
+            executed,
+        })
+    }
+
+    /// Fails unless this dump can be loaded into the server, and rolled forward.
+    pub(crate) fn check_load(&self, bucket: &Bucket, backup: &Backup) -> Result<()> {
+        let release = release_of(backup);
+        bucket.check_key_of(&backup.name, backup.key.as_ref())?;
+        find_tools(release.flavor())?;
+        self.target.check_way_from(&backup.gtids)?;
+        self.access
+            .session(|mut server| Ok(load::check_empty(&mut server, &self.target, release)?))
+    }
+
+    pub(crate) fn load(&mut self, bucket: &Bucket, backup: &Backup) -> Result<()> {
+        let (
+            Access {
+                connections,
+                address,
+                ..
+            },
+            release,
+        ) = (self.access, release_of(backup));
+        self.access.session(|server| {
+            let load = Load::begin(server, &self.target, release)?;
+            let mut loader = Loader::start(connections, address, &find_tools(release.flavor())?)?;
+            let loaded = download(bucket, backup, |block| loader.write(block))
+                .and_then(|()| loader.finish(false))
+                .and_then(|()| Ok(load.finish(&backup.gtids)?));
+            loaded.map_err(|error| {
+                anyhow!("{error:#}\nThe load is incomplete. Start again with an empty server.")
+            })
+        })?;
+        self.settings.is_position_confirmed = true;
+        // The backup of a server that has only just got GTIDs has none.
+        self.settings.allows_local_changes = true;
+        Ok(())
+    }
+
+    /// Fails unless the server may be told that it has the backup's transactions.
+    pub(crate) fn check_position(&self) -> Result<()> {
+        self.target.check_way_from(&self.executed)?;
+        self.access
+            .session(|mut server| Ok(load::check_gtids(&mut server, &self.target)?))
+    }
+
+    pub(crate) fn set_position(&mut self) -> Result<()> {
+        self.settings.is_position_confirmed = true;
+        self.access
+            .session(|mut server| Ok(load::set_gtids(&mut server, &self.target, &self.executed)?))
+    }
+
+    /// Fails with every reason not to roll the server forward.
+    pub(crate) fn check(&mut self) -> Result<()> {
+        let client = &self.access.client;
+        let (has_filters, tables) = self.access.session(|mut server| {
+            let has_filters = kingbus_restore::check(&mut server, &self.target, &self.settings)?;
+            Ok((has_filters, Tables::of(&mut server)?))
+        })?;
+        let expected = &self.target.expected;
+        match writes::service_tables(client, &self.executed, expected, has_filters) {
+            Ok(found) => self.target.service_tables = found,
+            Err(error) if has_filters => {
+                return Err(error.context("Cannot check the server's replication filters"));
+            }
+            // Without a filter, nothing can be lost.
+            Err(error) => note(&format!(
+                "warning: cannot search the binlog for service tables: {error:#}"
+            )),
+        }
+        self.target.service_tables.check(has_filters)?;
+        // The binlog may still create what is missing.
+        let known = self.expected_tables().unwrap_or_default();
+        match tables.filter(|tables| !tables.check(&known).has_all_tables()) {
+            Some(tables) => writes::check_tables(client, &self.executed, expected, tables),
+            None => Ok(()),
+        }
+    }
+
+    pub(crate) fn roll_forward(&self) -> Result<Outcome> {
+        self.access.session(|server| {
+            let mut restore = Restore::start(server, &self.target, &self.settings)?;
+            follow(&mut restore).map_err(|error| match &self.point.last {
+                Some(last) => anyhow!(
+                    "{error:#}\nTo resume, restore again with --through {}, and without --from-backup.",
+                    last.gtid
+                ),
+                None => error,
+            })?;
+            Ok(restore.finish()?)
+        })
+    }
+
+    /// Compares the server's tables with the schema history. The error says why that is not possible.
+    pub(crate) fn verify_tables(&self) -> Result<TableCheck> {
+        let expected = self.expected_tables()?;
+        let tables = self
+            .access
+            .session(|mut server| Ok(Tables::of(&mut server)?))?;
+        let tables = tables.context("the account has neither SELECT nor REFERENCES on *.*")?;
+        Ok(tables.check(&expected))
+    }
+
+    pub(crate) fn plan(&self) -> String {
+        let line = |label: &str, place: &Option<Place>| match place {
+            Some(place) => format!("{label}{}, committed {}\n", place.gtid, place.committed),
+            None => String::new(),
+        };
+        let account = &self.settings.account;
+        format!(
+            "Server:          {}\n\
+             To apply:        {} from {}:{}, with {} workers\n{}{}{}",
+            self.access.address,
+            transactions(self.point.executed.minus(&self.executed).count()),
+            account.host,
+            account.port,
+            self.settings.workers,
+            line("Stop after:      ", &self.point.last),
+            line("Stop before:     ", &self.point.next),
+            service_tables_line(&self.target.service_tables),
+        )
+    }
+
+    fn expected_tables(&self) -> Result<Vec<KnownTable>> {
+        const UNKNOWN: &str = "the schema history has no tables at this point";
+        let client = &self.access.client;
+        // An older node would list today's tables.
+        let version = Version(fetch_status(client)?.status.cluster_version);
+        anyhow::ensure!(version >= Version::SIXTH, "not all nodes are upgraded");
+        let wanted = WantedTables {
+            tables: None,
+            scn: Some(self.point.last.as_ref().context(UNKNOWN)?.scn.0),
+        };
+        let tables = client.get(&endpoints::SCHEMA.query(&wanted))?;
+        anyhow::ensure!(!tables.is_empty(), UNKNOWN);
+        Ok(tables)
+    }
+}
+
+/// Passes on each block of a backup.
+pub(crate) fn download(
+    bucket: &Bucket,
+    backup: &Backup,
+    mut each: impl FnMut(&[u8]) -> Result<()>,
+) -> Result<()> {
+    block_on(async {
+        // Connections do not outlive the runtime that has opened them.
+        let mut download = Download::of_backup(&bucket.reopen()?, backup)?;
+        let mut progress = progress::Progress::new(backup.bytes(), None);
+        while let Some(block) = download.next().await? {
+            progress.add(&backup.name, block.len());
+            each(&block)?;
+        }
+        Ok(())
+    })
+}
+
+fn release_of(backup: &Backup) -> Release {
+    Release::of(backup.server_version.as_deref().unwrap_or_default())
+}
+
+fn service_tables_line(tables: &ServiceTables) -> String {
+    match tables.mixed {
+        Some(gtid) => format!(
+            "Service tables:  must exist on the server, because a statement in {gtid} may also write user \
+             data\n"
+        ),
+        None if tables.patterns.is_empty() => String::new(),
+        None => format!(
+            "Service tables:  skipping {}\n",
+            tables.ignored().join(", ")
+        ),
+    }
+}
+
+/// Shows the progress until the server has reached the target.
+fn follow(restore: &mut Restore<'_>) -> Result<()> {
+    let (began, mut logged) = (Instant::now(), Instant::now());
+    loop {
+        let polled = restore.poll(began.elapsed().as_millis() as u64);
+        let Ok(Some(Progress {
+            applied,
+            total,
+            left_s,
+        })) = polled
+        else {
+            show("");
+            return polled.map(drop).map_err(anyhow::Error::from);
+        };
+        let percent = u128::from(applied) * 100 / u128::from(total);
+        let left = left_s.map(|seconds| format!(", about {} left", clock_time(seconds)));
+        let line = format!(
+            "{applied} of {total} transactions ({percent} %){}",
+            left.unwrap_or_default()
+        );
+        if stderr().is_terminal() {
+            show(&line);
+        } else if logged.elapsed() >= LOG_INTERVAL {
+            logged = Instant::now();
+            note(&line);
+        }
+        sleep(POLL_INTERVAL);
+    }
+}
+
+/// Formats a duration as `H:MM:SS`.
+pub(crate) fn clock_time(seconds: u64) -> String {
+    format!(
+        "{}:{:02}:{:02}",
+        seconds / 3_600,
+        seconds / 60 % 60,
+        seconds % 60
+    )
+}
+
+pub(super) fn transactions(count: u64) -> String {
+    format!("{count} transaction{}", if count == 1 { "" } else { "s" })
+}
