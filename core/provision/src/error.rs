@@ -33,6 +33,16 @@ pub enum Error {
     PasswordNeeded(String),
     #[error("No node has reported its MySQL port. Name the nodes with --node.")]
     NoNodes,
+    #[error(
+        "The backup has transactions that kingbus does not: {0}. Check that the server belongs to this stream \
+         and has no errant GTIDs, and that `kingbus status` shows no lag."
+    )]
+    BackupUnrelated(String),
+    #[error(
+        "Neither the backup nor kingbus has these transactions, so it could not be rolled forward: {0}. Back \
+         up a server that is up to date."
+    )]
+    BackupTooOld(String),
 }
 
 /// What is wrong with a server. Each text follows its address.
@@ -226,6 +236,8 @@ pub enum Problem {
     CannotClone(String),
     #[error("cannot be loaded from a dump: {0}.")]
     CannotDump(String),
+    #[error("cannot be backed up: {0}.")]
+    CannotBackUp(String),
     #[error(
         "cannot be loaded from a dump, which would round the FLOAT values in {0} to six digits. Nothing was \
          changed. Use --method clone, or restore a physical backup and run `kingbus replicas attach`."

@@ -10,6 +10,7 @@
 #![forbid(unsafe_code)]
 
 mod attach;
+pub mod backup;
 mod channel;
 mod detach;
 mod error;

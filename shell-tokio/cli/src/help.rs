@@ -18,7 +18,7 @@ pub const GROUPS: [(&str, &str); 7] = [
     ("Cluster", "stream members leader users upgrade recover"),
     (
         "Binlog",
-        "binlogs find dump restore restore-point purge retention archive import verify",
+        "binlogs find dump backup restore restore-point purge retention archive import verify",
     ),
     (
         "Change data capture",
@@ -86,7 +86,13 @@ kingbus binlogs
 kingbus find '10 minutes ago'
 kingbus find --text 'DROP TABLE orders'
 kingbus dump --output-dir binlogs --from '2 hours ago'
+kingbus backup
+kingbus backup create --host db2 --user backup --password-file backup.password
+kingbus backup fetch backup-20270102-030000-1a2b --output backup.sql
+kingbus backup remove backup-20270102-030000-1a2b
+kingbus backup drill --host db9 --password-file root.password
 kingbus restore --host db9 --before-statement 'DROP TABLE orders'
+kingbus restore --host db9 --from-backup --before scn:77 --export-tables shop.orders --output orders.sql
 kingbus restore --host db9 --before '2026-12-22 10:00 +02:00' --dry-run
 kingbus restore-point 3e11fa47-71ca-11e1-9e33-c80aa9429562:23
 kingbus purge --before binlog.000042

@@ -27,6 +27,7 @@ use kingbus_platform::config::{Config, Log, Record};
 use kingbus_store::node::identity::stored_uuid;
 use serde_json::json;
 
+use self::backup::BackupCommand;
 use self::binlog::archive::{ArchiveCommand, LocationArgs};
 use self::binlog::dump::DumpArgs;
 use self::binlog::find::FindArgs;
@@ -151,7 +152,10 @@ enum Command {
     Find(FindArgs),
     /// Download binlog files from the cluster and its archive
     Dump(DumpArgs),
-    /// Roll a restored backup forward to a point in time, and verify the result
+    /// Manage the base backups in the archive
+    #[command(alias = "backups")]
+    Backup(Resource<BackupCommand, LocationArgs>),
+    /// Restore a backup to a point in time, and verify the result
     Restore(Box<RestoreArgs>),
     /// Print the SQL for a manual point-in-time recovery
     RestorePoint(RestorePointArgs),
@@ -298,6 +302,7 @@ impl Cli {
             Command::Binlogs(binlogs) => binlogs.or(BinlogsCommand::List).run(),
             Command::Find(find) => find.run(),
             Command::Dump(dump) => dump.run(),
+            Command::Backup(backup) => backup.or(BackupCommand::List).run(),
             Command::Restore(restore) => restore.run(),
             Command::RestorePoint(restore) => restore.run(),
             Command::Purge(purge) => purge.run(),

@@ -1,0 +1,188 @@
+//! Decides whether and how a server is backed up, and whether the result belongs to the stream.
+
+use kingbus_api::failover::CheckCode;
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_failover::mysql::Observation;
+use kingbus_log::state::failover_state::Server;
+use kingbus_source::Release;
+
+use crate::error::{Error, Problem};
+use crate::history::History;
+use crate::inspection::{gtids, refuse_node};
+use crate::rebuild::{Tools, dump, marker, other_engine_table, safety};
+use crate::session::{on, require};
+use crate::waits::POLL_MS;
+use crate::world::World;
+
+/// The cluster has this long to receive what the server has.
+const STORED_MS_MAX: u64 = 20_000;
+
+const XA_STARTS: &str = "SHOW GLOBAL STATUS LIKE 'Com_xa_start'";
+
+/// A server that can be backed up.
+pub struct Subject {
+    server: Server,
+    seen: Observation,
+    /// The transactions that it has, or is about to show.
+    pub logged: GtidSet,
+    /// Its backup must have at least these transactions.
+    pub gtids: GtidSet,
+    /// Why its backup may be wrong.
+    pub caveat: Option<String>,
+}
+
+/// How to dump it. The shell adds the connection options.
+pub struct DumpPlan {
+    pub tools: Tools,
+    pub options: Vec<&'static str>,
+    pub warnings: Vec<String>,
+    xa_starts: Vec<String>,
+}
+
+impl Subject {
+    pub fn inspect(world: &mut dyn World, server: &Server) -> Result<Subject, Error> {
+        refuse_node(world, server)?;
+        let seen = on(world, server).observe()?;
+        let mut channels = seen.channels.iter().flatten();
+        let is_replica = channels.clone().next().is_some();
+        let obstacle = if channels.any(|channel| !channel.filters.is_empty()) {
+            Some("its replication filters leave out data")
+        } else if !seen.is_on("log_bin") {
+            Some("it has no binlog, from which the tool takes its position")
+        } else if seen.is_mariadb() && is_replica && !seen.is_on("log_replica_updates") {
+            Some("without log_slave_updates, the tool would report a wrong position")
+        } else if !seen.is_mariadb() && !seen.is_on("gtid_mode") {
+            Some("its GTIDs are off")
+        } else if on(world, server)
+            .databases()?
+            .contains(&marker::DATABASE.to_owned())
+        {
+            Some("it is being rebuilt")
+        } else {
+            None
+        };
+        if let Some(obstacle) = obstacle {
+            return Err(Problem::CannotBackUp(obstacle.to_owned()).of(server));
+        }
+        let mut logged = seen.executed.clone();
+        logged.union(&seen.replicated);
+        let logged = check_gtids(world, &logged)?;
+        let cluster = world.cluster()?;
+        let differs = cluster.warning(server, CheckCode::RowsDiffer);
+        Ok(Subject {
+            server: server.clone(),
+            // MariaDB logs a transaction before it shows it.
+            gtids: if seen.is_mariadb() {
+                cluster.stored.through(&seen.replicated)
+            } else {
+                logged.clone()
+            },
+            logged,
+            caveat: differs
+                .filter(|_| cluster.source != *server)
+                .map(|_| format!("the rows of {server} were known to differ from the source's")),
+            seen,
+        })
+    }
+
+    pub fn version(&self) -> &str {
+        &self.seen.version
+    }
+
+    /// Without `allows_lock`, it refuses to block the writes of a writable server.
+    pub fn plan_dump(&self, world: &mut dyn World, allows_lock: bool) -> Result<DumpPlan, Error> {
+        let Subject { server, seen, .. } = self;
+        let refuse = |reason: String| Err(Problem::CannotBackUp(reason).of(server));
+        require(server, seen, &dump::TO_DUMP)?;
+        let tools = world.tools(seen.release().flavor())?;
+        let series = |Release([major, minor, _])| format!("{major}.{minor}");
+        let (own, of_tool) = (series(seen.release()), series(tools.release));
+        if own != of_tool {
+            let tool = &tools.dump;
+            return refuse(format!(
+                "{tool} is of version {of_tool}. Put that of {own} first on the PATH"
+            ));
+        }
+        let mut warnings = Vec::new();
+        let locked_table = other_engine_table(world, server)?;
+        if let Some(table) = &locked_table {
+            if seen.is_writable() && !allows_lock {
+                return refuse(format!(
+                    "because of {table}, a dump blocks all writes until it ends. Back up a read-only \
+                     replica, or add --allow-lock"
+                ));
+            }
+            warnings.push(format!(
+                "Because of {table}, writes on {server} wait until the dump ends."
+            ));
+        }
+        if let Some(column) = dump::rounded_float(world, server)? {
+            warnings.push(format!(
+                "A dump rounds FLOAT values, such as those in {column}, to six digits. A physical backup \
+                 keeps them."
+            ));
+        }
+        let xa_starts = on(world, server).rows(XA_STARTS)?.concat();
+        if !safety::prepared_transactions(world, server, seen)?.is_empty() {
+            return refuse(
+                "it has prepared XA transactions, which a dump leaves out. Wait until they end, or take a \
+                 physical backup"
+                    .to_owned(),
+            );
+        }
+        let mut options = dump::options(&tools, locked_table.is_some());
+        options.push("--no-tablespaces");
+        options.extend(seen.is_mariadb().then_some("--master-data=2"));
+        Ok(DumpPlan {
+            tools,
+            options,
+            warnings,
+            xa_starts,
+        })
+    }
+
+    /// Fails if a backup's GTIDs are older than the server's were before it. A restore would then apply
+    /// transactions twice.
+    pub fn check_position(&self, backup: &GtidSet) -> Result<(), Error> {
+        let missing = self.gtids.minus(backup);
+        if missing.is_empty() {
+            return Ok(());
+        }
+        let reason = format!(
+            "the position that the tool reports is missing {}, which the server had before",
+            gtids(&missing)
+        );
+        Err(Problem::CannotBackUp(reason).of(&self.server))
+    }
+
+    /// Whether an XA transaction can have been prepared when the dump took its snapshot.
+    pub fn has_used_xa(&self, world: &mut dyn World, plan: &DumpPlan) -> Result<bool, Error> {
+        Ok(on(world, &self.server).rows(XA_STARTS)?.concat() != plan.xa_starts)
+    }
+}
+
+/// Waits until the cluster has a backup's transactions, and checks that it has all later ones. Returns them as
+/// a set, also for a MariaDB position.
+pub fn check_gtids(world: &mut dyn World, position: &GtidSet) -> Result<GtidSet, Error> {
+    let mut waited_ms = 0;
+    let cluster = loop {
+        let cluster = world.cluster()?;
+        let unknown = History::new(&cluster, &Observation::default()).errant_among(position);
+        if unknown.is_empty() {
+            break cluster;
+        } else if waited_ms >= STORED_MS_MAX {
+            return Err(Error::BackupUnrelated(gtids(&unknown)));
+        }
+        world.sleep(POLL_MS);
+        waited_ms += POLL_MS;
+    };
+    let backup = cluster.stored.through(position);
+    let mut missing = cluster.purged.minus(&backup);
+    if !missing.is_empty() {
+        missing.subtract(&world.archived()?);
+    }
+    if !missing.is_empty() {
+        return Err(Error::BackupTooOld(gtids(&missing)));
+    }
+    Ok(backup)
+}

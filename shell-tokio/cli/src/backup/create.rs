@@ -1,0 +1,353 @@
+//! Implements `kingbus backup create`.
+
+use std::ffi::OsString;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use clap::{Args, ValueEnum};
+use kingbus_archive::{Backup, FORMAT, Method};
+use kingbus_archive_storage::{BackupUpload, Bucket};
+use kingbus_base::version::Version;
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_log::state::failover_state::Server;
+use kingbus_platform::config::{units, user_input};
+use kingbus_platform::os;
+use kingbus_provision::backup::{Subject, check_gtids};
+use kingbus_restore::position::{DumpScanner, gtids_in};
+use serde_json::json;
+use tokio::runtime::Runtime;
+
+use super::location::{ArchiveArgs, list_newest, refreshed_status};
+use super::new_name;
+use super::tool::{self, LOCK_TIMEOUT, MARIADB_BACKUP, STALL_TIMEOUT, mariadb_backup_for};
+use crate::binlog::restore::job::clock_time;
+use crate::binlog::restore::writes::ddl_during_dump;
+use crate::client::node_args::NodeArgs;
+use crate::client::{Client, note};
+use crate::servers::connections::Connections;
+use crate::servers::dump::{SecretFiles, command};
+use crate::servers::login_args::LoginArgs;
+use crate::servers::provision_world::ProvisionWorld;
+use crate::servers::server_at;
+use crate::status::fetch_status;
+use crate::terminal::interrupt::say_on_interrupt;
+use crate::terminal::output::done;
+
+/// The files in which mariadb-backup records its position, by version.
+const INFO_FILES: [&str; 2] = ["mariadb_backup_info", "xtrabackup_info"];
+
+/// This many of its last lines are shown if it fails.
+const LOG_LINES: usize = 10;
+
+#[derive(Debug, Args)]
+pub(crate) struct CreateArgs {
+    /// The MySQL server to back up, preferably a replica
+    #[arg(long, value_name = "HOST[:PORT]", required_unless_present = "command")]
+    host: Option<String>,
+    /// Its TCP port [default: 3306]
+    #[arg(long)]
+    port: Option<u16>,
+    /// The tool to run. mariadb-backup must run on the server's host
+    #[arg(long, default_value = "dump")]
+    method: MethodArg,
+    /// Let a dump block a writable server's writes, as it must for tables other than InnoDB
+    #[arg(long)]
+    allow_lock: bool,
+    /// The file to which COMMAND writes the backup's GTIDs, such as xtrabackup_info
+    #[arg(long, value_name = "FILE", requires = "command")]
+    gtids_file: Option<PathBuf>,
+    /// Instead of --host: a tool that writes a backup to its standard output
+    #[arg(last = true, requires = "gtids_file", conflicts_with_all = ["host", "port", "method", "allow_lock"])]
+    command: Vec<OsString>,
+    #[command(flatten)]
+    login: LoginArgs,
+    #[command(flatten)]
+    node: NodeArgs,
+    #[command(flatten)]
+    archive: ArchiveArgs,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum MethodArg {
+    /// mysqldump, or mariadb-dump
+    Dump,
+    MariadbBackup,
+}
+
+/// A backup that is being taken.
+struct Attempt {
+    client: Client,
+    world: ProvisionWorld,
+    bucket: Bucket,
+    /// All requests to the storage use its connections.
+    runtime: Runtime,
+    upload: Option<BackupUpload>,
+}
+
+impl CreateArgs {
+    pub(super) fn run(&self) -> Result<()> {
+        let began = Instant::now();
+        let client = self.node.client()?;
+        let bucket = self.archive.open(&self.node, &client)?;
+        check_archive(&client, &bucket)?;
+        let connections = match self.host {
+            Some(_) => self.login.connections()?,
+            None => Connections::new(Default::default())?,
+        };
+        let mut attempt = Attempt {
+            world: ProvisionWorld::new(connections, Some(client.clone())),
+            runtime: tokio::runtime::Builder::new_current_thread()
+                .enable_all()
+                .build()?,
+            client,
+            bucket,
+            upload: None,
+        };
+        say_on_interrupt(
+            "Interrupted, so there is no backup. The leader deletes its data after a day.",
+        );
+        let backup = self
+            .take(&mut attempt)
+            .and_then(|backup| attempt.commit(backup));
+        let backup = backup.map_err(|error| attempt.abort(&error))?;
+        if let Some(caveat) = &backup.caveat {
+            note(&format!(
+                "warning: {caveat}. The backup may fail to roll forward, so older ones are kept. Test it with \
+                 `kingbus backup drill`."
+            ));
+        }
+        let text = format!(
+            "Created {} in {}: {}, stored as {}.",
+            backup.name,
+            clock_time(began.elapsed().as_secs()),
+            units::bytes(backup.bytes()),
+            units::bytes(backup.stored_bytes())
+        );
+        let fields = json!({
+            "name": backup.name,
+            "gtids": backup.gtids,
+            "bytes": backup.bytes(),
+            "stored_bytes": backup.stored_bytes(),
+            "caveat": backup.caveat,
+        });
+        done(&text, fields)
+    }
+
+    fn take(&self, attempt: &mut Attempt) -> Result<Backup> {
+        let Some(host) = &self.host else {
+            let file = self.gtids_file.as_deref().expect("the command requires it");
+            return attempt.external(&self.command, file);
+        };
+        let server = server_at(host, self.port)?;
+        let subject = Subject::inspect(&mut attempt.world, &server)?;
+        let mut backup = match self.method {
+            MethodArg::Dump => attempt.dump(&server, &subject, self.allow_lock)?,
+            MethodArg::MariadbBackup => attempt.physical(&server, &subject)?,
+        };
+        subject.check_position(&backup.gtids)?;
+        backup.caveat = subject.caveat.or(backup.caveat);
+        Ok(backup)
+    }
+}
+
+/// Fails unless the leader will keep the backup's binlog, and the backup is encrypted if the binlog is.
+fn check_archive(client: &Client, bucket: &Bucket) -> Result<()> {
+    ensure!(
+        Version(fetch_status(client)?.status.cluster_version) >= Version::SIXTH,
+        "Backups need cluster version 6. Upgrade all nodes first."
+    );
+    let url = &bucket.settings().url;
+    let contents = list_newest(bucket)?;
+    let newest = contents.all().files().last().with_context(|| {
+        format!(
+            "{url} has no binlog. Check --url, and that `kingbus status` shows a working archive."
+        )
+    })?;
+    let stored = fetch_status(client)?.status.executed;
+    ensure!(
+        stored.intersects(&newest.gtids) || stored.contains_set(&newest.before),
+        "{url} is the archive of another source. Check --url and --stream."
+    );
+    bucket
+        .check_key(newest)
+        .context("The archive is encrypted. Give its keys with --key-file")
+}
+
+impl Attempt {
+    fn dump(&mut self, server: &Server, subject: &Subject, allows_lock: bool) -> Result<Backup> {
+        let plan = subject.plan_dump(&mut self.world, allows_lock)?;
+        for warning in &plan.warnings {
+            note(&format!("warning: {warning}"));
+        }
+        let (tools, mut files) = (&plan.tools, SecretFiles::default());
+        let mut dumper = command(
+            &tools.dump,
+            &self.world.connections,
+            server,
+            tools,
+            &mut files,
+        )?;
+        dumper.args(&plan.options);
+        let mut scanner = DumpScanner::default();
+        let draft = draft(Method::Dump, &tools.dump, Some(subject));
+        let mut backup = self.run(dumper, LOCK_TIMEOUT, draft, |bytes| scanner.take(bytes))?;
+        backup.gtids = check_gtids(&mut self.world, &scanner.finish(tools.release.flavor())?)?;
+        // The session has been idle for as long as the dump took.
+        self.world.disconnect();
+        let end = Subject::inspect(&mut self.world, server)?.logged;
+        backup.caveat = match ddl_during_dump(&self.client, &backup.gtids, &end)? {
+            Some(gtid) => Some(format!("DDL ran during the dump, in {gtid}")),
+            None => subject.has_used_xa(&mut self.world, &plan)?.then(|| {
+                "XA transactions ran during the dump, which leaves out prepared ones".to_owned()
+            }),
+        };
+        Ok(backup)
+    }
+
+    fn physical(&mut self, server: &Server, subject: &Subject) -> Result<Backup> {
+        let tools = mariadb_backup_for(subject.version())?;
+        let (directory, mut files) = (tempfile::tempdir()?, SecretFiles::default());
+        let log = directory.path().join("log");
+        let mut copier = command(
+            MARIADB_BACKUP,
+            &self.world.connections,
+            server,
+            &tools,
+            &mut files,
+        )?;
+        copier
+            .args([
+                "--backup",
+                "--stream=mbstream",
+                "--target-dir=.",
+                "--extra-lsndir=.",
+            ])
+            .current_dir(directory.path())
+            .stderr(fs::File::create(&log)?);
+        let draft = draft(Method::MariadbBackup, MARIADB_BACKUP, Some(subject));
+        let mut backup = self
+            .run(copier, STALL_TIMEOUT, draft, |_| {})
+            .map_err(|error| {
+                let log = String::from_utf8_lossy(&fs::read(&log).unwrap_or_default()).into_owned();
+                let lines = Vec::from_iter(log.lines());
+                anyhow!(
+                    "{error:#}\n{}",
+                    lines[lines.len().saturating_sub(LOG_LINES)..].join("\n")
+                )
+            })?;
+        let mut info = INFO_FILES.iter().map(|name| directory.path().join(name));
+        let info = info.find(|file| file.exists());
+        backup.gtids =
+            self.gtids_in(&info.context("mariadb-backup has not recorded its position.")?)?;
+        backup.taken_s = os::unix_time() + 1;
+        Ok(backup)
+    }
+
+    fn external(&mut self, words: &[OsString], gtids_file: &Path) -> Result<Backup> {
+        let (program, arguments) = words.split_first().expect("there is a command");
+        let mut tool = Command::new(program);
+        tool.args(arguments);
+        // Its arguments may have a password.
+        let name = Path::new(program).file_name().unwrap_or_default();
+        let draft = Backup {
+            gtids: fetch_status(&self.client)?.status.executed,
+            ..draft(Method::External, &name.to_string_lossy(), None)
+        };
+        let modified = || {
+            fs::metadata(gtids_file)
+                .and_then(|file| file.modified())
+                .ok()
+        };
+        let before = modified();
+        let mut backup = self.run(tool, STALL_TIMEOUT, draft, |_| {})?;
+        if modified() == before {
+            bail!(
+                "The command has not written --gtids-file {}.",
+                gtids_file.display()
+            );
+        }
+        backup.gtids = self.gtids_in(gtids_file)?;
+        backup.taken_s = os::unix_time() + 1;
+        Ok(backup)
+    }
+
+    fn run(
+        &mut self,
+        tool: Command,
+        start_timeout: Duration,
+        draft: Backup,
+        each: impl FnMut(&[u8]),
+    ) -> Result<Backup> {
+        self.runtime.block_on(async {
+            let upload = self
+                .upload
+                .insert(BackupUpload::start(&self.bucket, draft).await?);
+            let first_s = tool::stream(tool, start_timeout, upload, each).await?;
+            Ok(Backup {
+                taken_s: first_s + 1,
+                ..upload.end().await?
+            })
+        })
+    }
+
+    fn gtids_in(&mut self, file: &Path) -> Result<GtidSet> {
+        let text =
+            user_input::read(file).map_err(|error| anyhow!("{}: {error}", file.display()))?;
+        Ok(check_gtids(&mut self.world, &gtids_in(&text)?)?)
+    }
+
+    /// Writes the manifest, and checks that the node can use the backup.
+    fn commit(&mut self, backup: Backup) -> Result<Backup> {
+        let upload = self.upload.as_ref().expect("the tool has run");
+        self.runtime.block_on(upload.commit(&backup))?;
+        let status = match refreshed_status(&self.client) {
+            Ok(status) => status,
+            Err(error) => {
+                note(&format!(
+                    "warning: the node has not confirmed the backup: {error:#}"
+                ));
+                return Ok(backup);
+            }
+        };
+        match status
+            .backups
+            .into_iter()
+            .find(|listed| listed.name == backup.name)
+        {
+            None => bail!(
+                "The node cannot read the backup in {}. Check that this is its archive, and in a directory, \
+                 run this command as the node's user.",
+                self.bucket.settings().url
+            ),
+            Some(listed) => match listed.problem {
+                Some(problem) => bail!("The backup cannot be rolled forward: {problem}."),
+                None => Ok(backup),
+            },
+        }
+    }
+
+    fn abort(&mut self, error: &anyhow::Error) -> anyhow::Error {
+        if let Some(upload) = self.upload.take() {
+            self.runtime.block_on(upload.abort());
+        }
+        anyhow!("{error:#}\nNo backup was created.")
+    }
+}
+
+fn draft(method: Method, tool: &str, subject: Option<&Subject>) -> Backup {
+    Backup {
+        format: FORMAT,
+        name: new_name("backup"),
+        method,
+        tool: tool.to_owned(),
+        server_version: subject.map(|subject| subject.version().to_owned()),
+        gtids: subject
+            .map(|subject| subject.gtids.clone())
+            .unwrap_or_default(),
+        taken_s: os::unix_time(),
+        ..Backup::default()
+    }
+}

@@ -1,0 +1,275 @@
+//! Implements `kingbus backup drill`.
+
+use std::path::PathBuf;
+use std::time::Instant;
+
+use anyhow::{Context as _, Result, bail};
+use clap::Args;
+use kingbus_admin_api::backups::DrillStatus;
+use kingbus_archive::{Backup, Drill, DrillResult, FORMAT, Method};
+use kingbus_archive_storage::Bucket;
+use kingbus_compare::{Comparison, Report};
+use kingbus_platform::os;
+use kingbus_provision::Login;
+use serde_json::json;
+
+use super::location::{ArchiveArgs, NO_BACKUP, list_backups, named, refreshed_status};
+use super::new_name;
+use crate::binlog::archive::block_on;
+use crate::binlog::restore::job::{Access, Job, clock_time};
+use crate::binlog::restore::point::PointArgs;
+use crate::binlog::restore::server_args::ChannelArgs;
+use crate::binlog::restore::unpack::backup_line;
+use crate::client::node_args::NodeArgs;
+use crate::client::note;
+use crate::option_files::secret;
+use crate::servers::compare::{self, LimitArgs, Tally};
+use crate::servers::compare_world::CompareWorld;
+use crate::servers::connections::Connections;
+use crate::servers::login_args::LoginArgs;
+use crate::servers::server_at;
+use crate::status::fetch_status;
+use crate::terminal::confirm::ConfirmArgs;
+use crate::terminal::interrupt::say_on_interrupt;
+use crate::terminal::output::{Incomplete, detail, done};
+use crate::terminal::progress;
+
+#[derive(Debug, Args)]
+pub(crate) struct DrillArgs {
+    /// A MySQL server without tables, of the backup's version
+    #[arg(long, value_name = "HOST[:PORT]")]
+    host: String,
+    /// Its TCP port [default: 3306]
+    #[arg(long)]
+    port: Option<u16>,
+    /// The backup to test [default: the newest]
+    #[arg(long, value_name = "NAME")]
+    backup: Option<String>,
+    /// The server has been started on the data of that backup, which is a physical one
+    #[arg(long, requires = "backup")]
+    loaded: bool,
+    /// Table patterns to compare, such as 'shop.*,!shop.log' [default: all]
+    #[arg(long, value_name = "PATTERNS")]
+    tables: Option<String>,
+    /// An account with SELECT on the source [default: --user]
+    #[arg(long, value_name = "NAME")]
+    source_user: Option<String>,
+    /// File with that account's password [default: that of --user]
+    #[arg(long, value_name = "FILE")]
+    source_password_file: Option<PathBuf>,
+    #[command(flatten)]
+    limits: LimitArgs,
+    #[command(flatten)]
+    confirm: ConfirmArgs,
+    #[command(flatten)]
+    login: LoginArgs,
+    #[command(flatten)]
+    node: NodeArgs,
+    #[command(flatten)]
+    channel: ChannelArgs,
+    #[command(flatten)]
+    archive: ArchiveArgs,
+}
+
+impl DrillArgs {
+    pub(super) fn run(&self) -> Result<()> {
+        let comparison = self
+            .limits
+            .comparison(self.tables.clone().unwrap_or_default())?;
+        let access = Access {
+            client: self.node.client()?,
+            connections: self.login.connections()?,
+            address: server_at(&self.host, self.port)?,
+        };
+        let source = self.source_connections(&access.connections)?;
+        let bucket = self.archive.open(&self.node, &access.client)?;
+        let backups = list_backups(&bucket)?;
+        let stored = fetch_status(&access.client)?.status.executed;
+        let backup = match &self.backup {
+            Some(name) => named(&backups, name)?,
+            None => backups.before(&stored).next().context(NO_BACKUP)?,
+        };
+        let mut job = self.check(&access, &source, &bucket, backup)?;
+        let plan = format!(
+            "{}{}The server then replicates while its rows are compared with the source's.\n",
+            backup_line(backup),
+            job.plan()
+        );
+        if !self.confirm.proceed("Start the drill?", || Ok(plan))? {
+            return Ok(());
+        }
+        say_on_interrupt(
+            "Interrupted, and not recorded. Discard the server: it may still be replicating.",
+        );
+        let began = Instant::now();
+        let restored = self.restore(&mut job, &bucket, backup);
+        let restore_s = restored.is_ok().then(|| began.elapsed().as_secs());
+        let (result, summary) =
+            match restored.and_then(|()| compare_rows(&job, &source, &comparison)) {
+                Ok(report) => {
+                    detail(&compare::details(&report))?;
+                    judge(&Tally::of(&report))
+                }
+                Err(error) => (DrillResult::NotChecked, format!("{error:#}")),
+            };
+        let drill = Drill {
+            format: FORMAT,
+            name: new_name("drill"),
+            backup: backup.name.clone(),
+            result,
+            detail: summary,
+            ended_s: os::unix_time(),
+            restore_s,
+            total_s: began.elapsed().as_secs(),
+        };
+        let recorded = block_on(async { Ok(bucket.reopen()?.put_drill(&drill).await?) });
+        if let Err(error) = refreshed_status(&access.client) {
+            note(&format!(
+                "warning: the node has not read the result yet: {error:#}"
+            ));
+        }
+        let outcome = report(&drill);
+        recorded.context("The result was not recorded")?;
+        outcome
+    }
+
+    fn source_connections(&self, own: &Connections) -> Result<Connections> {
+        let Login { user, password } = own.login();
+        let file = self.source_password_file.as_ref();
+        let given = secret(
+            file,
+            "--source-password-file",
+            "KINGBUS_DRILL_SOURCE_PASSWORD",
+        )?;
+        Ok(own.as_user(Login {
+            user: self.source_user.clone().unwrap_or(user),
+            password: given.map_or(password, |given| given.reveal().to_owned()),
+        }))
+    }
+
+    /// Fails for what is wrong with the request, and so says nothing about the backup.
+    fn check<'a>(
+        &self,
+        access: &'a Access,
+        source: &Connections,
+        bucket: &Bucket,
+        backup: &Backup,
+    ) -> Result<Job<'a>> {
+        let name = &backup.name;
+        if backup.method != Method::Dump && !self.loaded {
+            bail!(
+                "{name} is not a dump. Start a server on its data, as `kingbus restore --from-backup` \
+                 explains. Then add --backup {name} --loaded."
+            );
+        }
+        CompareWorld::new(
+            [source, &access.connections],
+            &access.client,
+            &access.address,
+        )?
+        .check_source_login()
+        .context("Cannot log in to the source. Check --source-user and --source-password-file")?;
+        let point = PointArgs::latest().resolve(&access.client, &[])?;
+        let job = Job::new(
+            access,
+            point,
+            backup.gtids.clone(),
+            &self.channel,
+            &self.node,
+        )?;
+        if self.loaded {
+            job.check_position()?;
+            let executed = access.session(|server| Ok(server.observation().executed.clone()))?;
+            if !backup.gtids.contains_set(&executed) {
+                bail!(
+                    "The server has transactions that {name} does not, so it would not test that backup."
+                );
+            }
+        } else {
+            job.check_load(bucket, backup)?;
+        }
+        Ok(job)
+    }
+
+    fn restore(&self, job: &mut Job<'_>, bucket: &Bucket, backup: &Backup) -> Result<()> {
+        if self.loaded {
+            job.set_position()?;
+        } else {
+            job.load(bucket, backup)?;
+            note(&format!("Loaded {}.", backup.name));
+        }
+        job.check()?;
+        job.roll_forward().map(drop)
+    }
+}
+
+fn compare_rows(job: &Job<'_>, source: &Connections, comparison: &Comparison) -> Result<Report> {
+    let Access {
+        client,
+        connections,
+        address,
+    } = job.access;
+    note("Rolled it forward. Comparing its rows with the source's.");
+    job.access.session(|mut server| {
+        Ok(kingbus_restore::keep_replicating(
+            &mut server,
+            &job.settings,
+        )?)
+    })?;
+    let report = CompareWorld::new([source, connections], client, address)
+        .and_then(|mut world| Ok(comparison.run(&mut world)?));
+    progress::show("");
+    let stopped = job.access.session(|mut server| {
+        Ok(kingbus_restore::stop_replicating(
+            &mut server,
+            &job.settings,
+        )?)
+    });
+    if let Err(error) = stopped {
+        note(&format!(
+            "warning: {address} may still be replicating: {error:#}"
+        ));
+    }
+    report
+}
+
+fn judge(tally: &Tally) -> (DrillResult, String) {
+    if !tally.different.is_empty() {
+        let tables = tally.different.join(", ");
+        (
+            DrillResult::Different,
+            format!("it differs from the source in {tables:.1000}"),
+        )
+    } else if tally.is_whole {
+        let text = format!("{} table(s), {} row(s)", tally.equal.len(), tally.rows);
+        (DrillResult::Equal, text)
+    } else {
+        (
+            DrillResult::NotChecked,
+            "not all tables could be compared".to_owned(),
+        )
+    }
+}
+
+fn report(drill: &Drill) -> Result<()> {
+    let Drill { backup, detail, .. } = drill;
+    let restore = drill.restore_s.map_or_else(
+        || "The restore has failed".to_owned(),
+        |seconds| format!("The restore took {}", clock_time(seconds)),
+    );
+    let mut text = format!(
+        "{restore}, and the drill took {}.",
+        clock_time(drill.total_s)
+    );
+    if drill.result == DrillResult::Equal {
+        text = format!("{backup} restores to the source's rows: {detail}. {text}");
+    }
+    done(&text, json!(DrillStatus::from(drill)))?;
+    match drill.result {
+        DrillResult::Equal => Ok(()),
+        DrillResult::Different => bail!("After a restore of {backup}, {detail}."),
+        DrillResult::NotChecked => {
+            Err(Incomplete(format!("{backup} was not checked: {detail}")).into())
+        }
+    }
+}
