@@ -1,0 +1,162 @@
+//! Tests `backup create`, `list`, `fetch` and `remove`.
+
+use std::fs;
+
+use kingbus_harness::mysqld::Version;
+use kingbus_harness::{alerts, wait};
+
+use super::{Stage, host};
+
+#[test]
+fn backup_exists_only_if_it_is_whole_and_fits_the_binlog() {
+    let stage = Stage::start("backup", Version::V8_4, "backup_interval = \"1d\"\n");
+    let operator = &stage.operator;
+    let create = format!("backup create {}", host(&stage.source));
+    stage.wait_alerts(&["backup-overdue"]);
+
+    for (fault, reason) in [
+        ("| sed '/Dumping data for table .orders/,$d'", "ended early"),
+        (
+            "; case $* in *--version*) ;; *) exit 2 ;; esac",
+            "mysqldump has failed",
+        ),
+        (
+            "| sed '/GTID_PURGED=/s/:1-[0-9]*/:1/'",
+            "which the server had before",
+        ),
+    ] {
+        operator.wrap_tool("mysqldump", fault);
+        operator.run(&create).expect(1, reason);
+        assert_eq!(stage.backup_objects(), [""; 0]);
+    }
+    operator.wrap_tool("mysqldump", "");
+    operator
+        .run(&format!("{create} --url {}", stage.archive.display()))
+        .expect(1, "--key-file");
+    stage.write(&["CREATE TABLE shop.legacy (id INT) ENGINE = MyISAM"]);
+    operator.run(&create).expect(1, "--allow-lock");
+
+    let name = stage.back_up("--allow-lock");
+    stage.wait_alerts(&[]);
+    operator
+        .run("backup")
+        .expect(0, &name)
+        .expect(0, "can restore from");
+    operator.run("status").expect(0, "restore   possible from");
+    assert!(alerts::metrics(stage.node()).contains("kingbus_backups_usable 1"));
+    let fetch = format!("backup fetch {name} --output dump.sql");
+    operator.run(&fetch).expect(0, &stage.source.executed());
+    let dump = fs::read_to_string(operator.directory().join("dump.sql")).expect("a dump");
+    assert!(dump.contains("'milk'"));
+    operator.run(&fetch).expect(1, "does not exist yet");
+
+    let piece = stage.archive.join(format!("{name}.00000000.piece"));
+    let mut bytes = fs::read(&piece).expect("a piece");
+    assert!(
+        !bytes.starts_with(&[0x28, 0xb5, 0x2f, 0xfd]),
+        "it is encrypted, not a zstd frame"
+    );
+    bytes[100] ^= 1;
+    fs::write(&piece, &bytes).expect("written");
+    operator.run("archive verify").expect(1, "corrupt");
+    operator
+        .run(&format!("backup remove {name}"))
+        .expect(1, "only usable backup");
+    fs::write(&piece, &bytes[1..]).expect("written");
+    stage.write(&["DROP TABLE shop.legacy"]);
+    stage.wait_alerts(&["backup-overdue", "recovery-gap"]);
+    operator
+        .run(&format!("backup remove {name}"))
+        .expect(0, "Removed");
+    assert_eq!(stage.backup_objects(), [""; 0]);
+}
+
+#[test]
+fn slow_errant_killed_and_disturbed_dumps_are_not_trusted() {
+    let stage = Stage::start("backup-faults", Version::V8_4, "");
+    let operator = &stage.operator;
+    let other = stage.empty_server("other");
+    other.run(&["CREATE DATABASE payroll"]);
+    operator
+        .run(&format!("backup create {}", host(&other)))
+        .expect(1, "transactions that kingbus does not");
+
+    // The dump is paused after its first lines, until the file `go` exists.
+    let (paused, go) = (
+        operator.directory().join("paused"),
+        operator.directory().join("go"),
+    );
+    let pause = "| { case $* in *--version*) ;; *) dd bs=1 count=2000 2>/dev/null; touch paused; \
+        until [ -e go ]; do sleep 0.1; done ;; esac; cat; }";
+    operator.wrap_tool("mysqldump", pause);
+    let create = format!("backup create {}", host(&stage.source));
+    let mut killed = operator.command(&create).spawn().expect("it starts");
+    wait::until("it is paused", || paused.exists().then_some(()));
+    killed.kill().expect("it is running");
+    killed.wait().expect("it is a child");
+    fs::write(&go, "").expect("written");
+    operator
+        .run("backup")
+        .expect(0, "There is no backup")
+        .expect(0, "was interrupted");
+
+    for file in [&paused, &go] {
+        fs::remove_file(file).expect("it exists");
+    }
+    let outcome = operator.run_while(&create, || {
+        if paused.exists() && !go.exists() {
+            stage.source.run(&["CREATE DATABASE meanwhile"]);
+            fs::write(&go, "").expect("written");
+        }
+    });
+    outcome.expect(0, "DDL ran during the dump");
+    operator.run("backup").expect(0, "usable, but DDL");
+}
+
+#[test]
+fn slow_other_tool_supplies_a_stream_and_its_gtids() {
+    let stage = Stage::start("backup-external", Version::V8_4, "");
+    let operator = &stage.operator;
+    let create = |script: &str| {
+        fs::write(operator.directory().join("tool"), script).expect("written");
+        operator.run("backup create --json --gtids-file info -- sh tool")
+    };
+    let record = format!(
+        "printf 'binlog.000001\\t157\\t{}' >info",
+        stage.source.executed()
+    );
+    create(&format!("{record}; echo half; exit 1")).expect(1, "has failed");
+    create("echo whole").expect(1, "has not written --gtids-file");
+    create(&record).expect(1, "has written nothing");
+    assert_eq!(stage.backup_objects(), [""; 0]);
+
+    let file = operator.directory().join("shop.sql");
+    stage.source.back_up(&file);
+    let created = create(&format!("grep -v GTID_PURGED shop.sql; {record}"))
+        .expect(0, "")
+        .json();
+    let name = created["name"].as_str().expect("a name");
+    stage.write(&["INSERT INTO shop.orders (item) VALUES ('rice')"]);
+    let server = stage.empty_server("restored");
+    let restore = format!("restore {} --through latest", host(&server));
+    let advice = operator
+        .run(&format!("{restore} --from-backup"))
+        .expect(1, "backup fetch")
+        .errors;
+
+    operator
+        .run(&format!("backup fetch {name} --output fetched.sql"))
+        .expect(0, "");
+    server.run_file(&operator.directory().join("fetched.sql"));
+    let gtids = advice
+        .split_whitespace()
+        .skip_while(|word| *word != "--backup-gtids")
+        .nth(1);
+    let restore = format!(
+        "{restore} --backup-gtids {}",
+        gtids.expect("they are named")
+    );
+    operator.run(&restore).expect(0, "Applied 1 transaction");
+    operator.run(&restore).expect(0, "Applied 0 transactions");
+    assert_eq!(super::orders(&server), super::orders(&stage.source));
+}

@@ -1,0 +1,50 @@
+//! Tests `backup drill`.
+
+use std::time::Duration;
+
+use kingbus_harness::load::{self, Load};
+use kingbus_harness::mysqld::Version;
+
+use super::{Stage, host};
+
+#[test]
+fn drill_compares_a_restored_backup_under_writes() {
+    drill_records_its_result(Version::V8_4);
+}
+
+#[test]
+fn slow_drill_works_on_mariadb() {
+    drill_records_its_result(Version::Maria11_8);
+}
+
+fn drill_records_its_result(version: Version) {
+    let stage = Stage::start("drill", version, "drill_interval = \"1d\"\n");
+    let (source, operator) = (&stage.source, &stage.operator);
+    load::prepare(source);
+    let load = Load::start(source, 1, 1, Duration::from_millis(10));
+    stage.back_up("");
+    stage.wait_alerts(&["drill-overdue"]);
+    let drill = |server, more| operator.run(&format!("backup drill {} {more}", host(server)));
+
+    let first = stage.empty_server("first");
+    drill(source, "").expect(1, "is a source");
+    drill(&first, "--source-user nobody").expect(1, "Cannot log in to the source");
+    drill(&first, "").expect(0, "restores to the source's rows");
+    assert!(first.row::<mysql::Row>("SHOW REPLICA STATUS").is_none());
+    stage.wait_alerts(&[]);
+    operator.run("status").expect(0, ": equal");
+
+    source.run(&[
+        "SET sql_log_bin = 0",
+        "DELETE FROM shop.orders WHERE id = 1",
+    ]);
+    let second = stage.empty_server("second");
+    drill(&second, "").expect(1, "id=1: not on the source");
+    load.stop();
+    stage.wait_alerts(&["drill-failed"]);
+    let recorded = &stage.status()["last_drill"];
+    assert!(
+        recorded["result"] == "different" && recorded["restore_seconds"].is_u64(),
+        "{recorded}"
+    );
+}

@@ -1,0 +1,108 @@
+//! Tests the file of `restore --export-tables`, by following the guide.
+
+use std::fs::File;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use kingbus_harness::binaries;
+use kingbus_harness::mysqld::{Server, Version};
+
+use super::{Stage, host, orders};
+
+const ODD_TABLE: &str = "CREATE TABLE shop.`odd ``x` (id INT PRIMARY KEY AUTO_INCREMENT, f FLOAT, d DOUBLE, \
+    n DECIMAL(40,20), b BIT(64), y YEAR, dt DATETIME(6), ts TIMESTAMP(3) NULL, t TIME(6), \
+    e ENUM('a','ü'), s SET('a','b'), j JSON, g GEOMETRY, latin VARCHAR(9) CHARSET latin1, \
+    wide VARCHAR(9) CHARSET utf16, body LONGTEXT CHARSET utf8mb4, raw BLOB, \
+    twice DOUBLE AS (d * 2) STORED, CHECK (f > 0))";
+
+const ODD_ROWS: &str = "INSERT INTO shop.`odd ``x` (id, f, d, n, b, y, dt, ts, t, e, s, j, g, latin, wide, \
+    body, raw) VALUES (0, 1.0000001, 0.1e0 + 0.2e0, -0.00000000000000000001, ~0, 0, '0000-00-00', \
+    '2026-10-25 02:30:00.123', '-838:59:59', 'ü', 'a,b', '{\"a\": \"\\\\n😀\"}', POINT(1, 2), x'e480', 'ü😀', \
+    CONCAT('it''s \\\\ ;\\r\\n\\0', REPEAT('😀', 200000)), x'00ff5c27'), \
+    (7, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, '', NULL, NULL, '', '', '', '')";
+
+fn checksum(server: &Server, table: &str) -> Option<(String, u64)> {
+    server.row(&format!("CHECKSUM TABLE shop.{table}"))
+}
+
+/// Loads a file as an interactive client does, which continues after an error.
+fn force_file(server: &Server, file: &Path) {
+    let mut client = Command::new(binaries::mysql_tool_of(server.version(), "mysql"));
+    client
+        .args(["--no-defaults", "--user=root", "--force", "--socket"])
+        .arg(server.socket());
+    client
+        .stdin(File::open(file).expect("it exists"))
+        .stderr(Stdio::null());
+    client.status().expect("it runs");
+}
+
+#[test]
+fn slow_tables_come_back_exactly_after_a_drop_a_truncate_and_a_cascade() {
+    for version in [Version::V8_4, Version::Maria10_11, Version::V5_7] {
+        let stage = Stage::start("export", version, "");
+        let (source, operator) = (&stage.source, &stage.operator);
+        stage.back_up("");
+        source.run(&[
+            "SET NAMES utf8mb4, sql_mode = 'NO_AUTO_VALUE_ON_ZERO', time_zone = '+02:00'",
+            ODD_TABLE,
+            ODD_ROWS,
+            "CREATE TRIGGER shop.bump BEFORE INSERT ON shop.`odd ``x` FOR EACH ROW BEGIN SET NEW.y = 2000; END",
+            "CREATE TABLE shop.teams (id INT PRIMARY KEY)",
+            "CREATE TABLE shop.members (id INT PRIMARY KEY, team INT, \
+             CONSTRAINT team FOREIGN KEY (team) REFERENCES shop.teams (id) ON DELETE CASCADE)",
+            "INSERT INTO shop.teams VALUES (1), (2)",
+            "INSERT INTO shop.members VALUES (1, 1), (2, 1), (3, 2)",
+        ]);
+        let odd_values = "SELECT MD5(CONCAT_WS('|', id, f + 0e0, d, n, b + 0, y, dt, UNIX_TIMESTAMP(ts), t, \
+            e + 0, s + 0, HEX(j), HEX(g), HEX(latin), HEX(wide), MD5(body), HEX(raw), twice)) \
+            FROM shop.`odd ``x` ORDER BY id";
+        let state = |server: &Server| {
+            let sums = ["teams", "members"].map(|table| checksum(server, table));
+            (server.rows::<String>(odd_values), sums)
+        };
+        let expected = state(source);
+        stage.write(&[
+            "DROP TABLE shop.`odd ``x`",
+            "TRUNCATE shop.orders",
+            "INSERT INTO shop.orders (item) VALUES ('new')",
+            "DELETE FROM shop.teams WHERE id = 1",
+        ]);
+
+        let server = stage.empty_server("restored");
+        let restore = format!("restore {} --before-statement 'DROP TABLE'", host(&server));
+        operator
+            .run(&format!(
+                "{restore} --from-backup --export-tables shop.typo --output all.sql"
+            ))
+            .expect(1, "has no table `shop`.`typo`");
+        let tables =
+            "'shop.`odd ``x`,shop.orders=orders_old,shop.teams=teams_old,shop.members=members_old'";
+        operator
+            .run(&format!(
+                "{restore} --export-tables {tables} --output all.sql"
+            ))
+            .expect(0, "shop.orders_old with 2 row(s)");
+        let file = operator.directory().join("all.sql");
+        source.run_file(&file);
+        source.run(&[
+            "USE shop",
+            "INSERT INTO teams SELECT * FROM teams_old WHERE id = 1",
+            "INSERT INTO members SELECT * FROM members_old WHERE team = 1",
+            "UPDATE orders SET id = id + (SELECT MAX(id) FROM orders_old) ORDER BY id DESC",
+            "INSERT INTO orders SELECT * FROM orders_old",
+        ]);
+        assert_eq!(state(source), expected, "{version:?}");
+        assert_eq!(orders(source).len(), 3);
+        assert_eq!(
+            source.row(
+                "SELECT COUNT(*) FROM information_schema.triggers WHERE TRIGGER_NAME = 'bump'"
+            ),
+            Some(1)
+        );
+
+        source.run(&["DELETE FROM shop.orders_old"]);
+        force_file(source, &file);
+        assert_eq!(source.row("SELECT COUNT(*) FROM shop.orders_old"), Some(0));
+    }
+}
