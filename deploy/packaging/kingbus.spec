@@ -38,7 +38,7 @@ systemctl daemon-reload || :
 
 %files
 /usr/bin/kingbus
-/usr/lib/systemd/system/kingbus.service
+/usr/lib/systemd/system/kingbus*
 /usr/share/bash-completion/completions/*
 /usr/share/fish/vendor_completions.d/*
 /usr/share/zsh/site-functions/*
