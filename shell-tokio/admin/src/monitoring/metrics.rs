@@ -10,12 +10,14 @@ use kingbus_api::report::NodeReport;
 use kingbus_api::states::{NodeRole, SourceState};
 use kingbus_api::status::{DiskStatus, Status};
 use kingbus_platform::metrics::counters::{
-    ARCHIVE_READ_BYTES, ARCHIVE_READERS, ARCHIVED_BYTES, ArchiveGauges, CACHE_BYTES, CLIENTS,
-    PANICS, READ_BYTES, REASONS, REFUSED, SENT_BYTES, TOKEN_REASONS, TOKENS_REFUSED,
+    ArchiveGauges, CACHE_BYTES, CLIENTS, PANICS, READ_BYTES, REASONS, REFUSED, SENT_BYTES,
+    TOKEN_REASONS, TOKENS_REFUSED,
 };
 use kingbus_platform::metrics::exposition::Exposition;
 use kingbus_platform::metrics::histogram::{COMMIT, SYNC};
 use kingbus_platform::metrics::history::source_lag;
+
+use super::archive_metrics;
 
 pub(crate) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
@@ -49,7 +51,7 @@ pub(crate) fn of_node(page: &mut Exposition, status: &Status) {
     );
     clients(page);
     admin_port(page);
-    archive_traffic(page);
+    archive_metrics::traffic(page);
     members(page, status);
     page.histogram(&SYNC);
     page.histogram(&COMMIT);
@@ -98,7 +100,7 @@ pub(crate) fn of_stream(
     consumers(page, status);
     super::cdc_metrics::add(page, status);
     super::failover_metrics::add(page, status);
-    archive(page, gauges);
+    archive_metrics::of_stream(page, gauges);
     corruption(page, &status.disk);
 }
 
@@ -334,83 +336,6 @@ fn consumers(page: &mut Exposition, status: &Status) {
         "consumer_silent_seconds",
         "Time since a consumer stored its position",
         silent.filter_map(|((labels, _), one)| Some((&labels[..], one.silent_s?))),
-    );
-}
-
-fn archive(page: &mut Exposition, gauges: ArchiveGauges) {
-    page.one(
-        "archive_files_waiting",
-        "Closed binlog files that are not archived yet",
-        gauges.waiting,
-    );
-    page.one(
-        "archive_waiting_seconds",
-        "Age of the oldest closed binlog file that is not archived yet",
-        gauges.waiting_s,
-    );
-    page.one(
-        "archive_lag_seconds",
-        "Age of the oldest transaction that is not archived yet",
-        gauges.lag_s,
-    );
-    page.one(
-        "archive_first_commit_timestamp_seconds",
-        "First commit in the archive's recoverable range, or 0",
-        gauges.first_commit_s,
-    );
-    page.one(
-        "archive_last_commit_timestamp_seconds",
-        "Last commit in the archive's recoverable range, or 0",
-        gauges.last_commit_s,
-    );
-    page.one(
-        "archive_corrupt_files",
-        "Archived files with a lost or corrupt object",
-        gauges.corrupt_files,
-    );
-    page.one("archive_gaps", "Gaps between archived files", gauges.gaps);
-    page.one(
-        "backups_usable",
-        "Backups that can be rolled forward to the end of the binlog",
-        gauges.usable_backups,
-    );
-    page.one(
-        "backup_last_timestamp_seconds",
-        "When the newest usable backup was taken, or 0",
-        gauges.last_backup_s,
-    );
-    page.one(
-        "drill_last_success_timestamp_seconds",
-        "When a drill last found a restored backup equal to the source, or 0",
-        gauges.last_drill_s,
-    );
-    page.one(
-        "recovery_window_start_timestamp_seconds",
-        "Earliest time to which a backup can be restored, or 0",
-        gauges.window_from_s,
-    );
-    page.one(
-        "recovery_window_end_timestamp_seconds",
-        "Latest time to which a backup can be restored from the archive alone, or 0",
-        gauges.window_to_s,
-    );
-}
-
-fn archive_traffic(page: &mut Exposition) {
-    page.counter(
-        "archived_bytes_total",
-        "Bytes of binlog that this node archived",
-        ARCHIVED_BYTES.load(Ordering::Relaxed),
-    );
-    page.one(
-        "archive_readers",
-        "Files that this node reads from the archive",
-        ARCHIVE_READERS.load(Ordering::Relaxed),
-    );
-    page.counter(
-        "archive_read_bytes_total",
-        "Bytes of binlog that this node read from the archive",
-        ARCHIVE_READ_BYTES.load(Ordering::Relaxed),
     );
 }
 
