@@ -274,8 +274,9 @@ impl Kind {
                 "source-differs",
                 Warning,
                 "The former source may have the only correct copy of those rows.",
-                "If it does not replicate, run `kingbus replicas attach HOST:PORT` for it. List the rows with \
-                 `kingbus replicas compare HOST:PORT`, and repair the source before you rebuild anything.",
+                "If it does not replicate, run `kingbus replicas attach HOST:PORT` for it. List the rows \
+                 with `kingbus replicas compare HOST:PORT`, and repair the source before you rebuild \
+                 anything.",
             ),
             Kind::CandidateDiffers => (
                 "candidate-differs",

@@ -36,6 +36,8 @@ pub struct DumpPlan {
     pub tools: Tools,
     pub options: Vec<&'static str>,
     pub warnings: Vec<String>,
+    /// A `FLOAT` column with values that the dump changes.
+    pub rounded_column: Option<String>,
     xa_starts: Vec<String>,
 }
 
@@ -93,7 +95,12 @@ impl Subject {
     pub fn plan_dump(&self, world: &mut dyn World, allows_lock: bool) -> Result<DumpPlan, Error> {
         let Subject { server, seen, .. } = self;
         let refuse = |reason: String| Err(Problem::CannotBackUp(reason).of(server));
-        require(server, seen, &dump::TO_DUMP)?;
+        let mut privileges = dump::TO_DUMP.to_vec();
+        if !seen.is_mariadb() && seen.release().has_dynamic_privileges() {
+            privileges.push("XA_RECOVER_ADMIN");
+        }
+        require(server, seen, &privileges)?;
+        dump::refuse_partial_revokes(world, server)?;
         let tools = world.tools(seen.release().flavor())?;
         let series = |Release([major, minor, _])| format!("{major}.{minor}");
         let (own, of_tool) = (series(seen.release()), series(tools.release));
@@ -116,7 +123,8 @@ impl Subject {
                 "Because of {table}, writes on {server} wait until the dump ends."
             ));
         }
-        if let Some(column) = dump::rounded_float(world, server)? {
+        let rounded_column = dump::rounded_float(world, server)?;
+        if let Some(column) = &rounded_column {
             warnings.push(format!(
                 "A dump rounds FLOAT values, such as those in {column}, to six digits. A physical backup \
                  keeps them."
@@ -137,6 +145,7 @@ impl Subject {
             tools,
             options,
             warnings,
+            rounded_column,
             xa_starts,
         })
     }
@@ -161,8 +170,8 @@ impl Subject {
     }
 }
 
-/// Waits until the cluster has a backup's transactions, and checks that it has all later ones. Returns them as
-/// a set, also for a MariaDB position.
+/// Waits until the cluster has a backup's transactions, and checks that it has all later ones. Returns them
+/// as a set, also for a MariaDB position.
 pub fn check_gtids(world: &mut dyn World, position: &GtidSet) -> Result<GtidSet, Error> {
     let mut waited_ms = 0;
     let cluster = loop {

@@ -123,7 +123,8 @@ impl Redirect<'_> {
         } else {
             format!("{server} has no TLS 1.2, so its connection will not be encrypted.")
         });
-        let clear = verifies.then(|| Action::ClearTls {
+        // MariaDB keeps the CA of a channel that has been removed.
+        let clear = (verifies || self.settings.ca == Ca::None).then(|| Action::ClearTls {
             channel: self.name.to_owned(),
             keeps_certificate: true,
         });

@@ -34,8 +34,8 @@ pub enum Error {
     #[error("No node has reported its MySQL port. Name the nodes with --node.")]
     NoNodes,
     #[error(
-        "The backup has transactions that kingbus does not: {0}. Check that the server belongs to this stream \
-         and has no errant GTIDs, and that `kingbus status` shows no lag."
+        "The backup has transactions that kingbus does not: {0}. Check that the server belongs to this \
+         stream and has no errant GTIDs, and that `kingbus status` shows no lag."
     )]
     BackupUnrelated(String),
     #[error(
@@ -236,6 +236,8 @@ pub enum Problem {
     CannotClone(String),
     #[error("cannot be loaded from a dump: {0}.")]
     CannotDump(String),
+    #[error("hides data from the account, so a dump would be incomplete: {0}. Grant that again.")]
+    PartialRevoke(String),
     #[error("cannot be backed up: {0}.")]
     CannotBackUp(String),
     #[error(

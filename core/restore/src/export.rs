@@ -1,7 +1,7 @@
 //! Writes tables of a restored server as SQL for the live source.
 //!
-//! The file only creates tables and inserts into them. Unlike a dump, it keeps every `FLOAT`, and it can give a
-//! table another name.
+//! The file only creates tables and inserts into them. Unlike a dump, it keeps every `FLOAT`, and it can give
+//! a table another name.
 
 use std::fmt::{self, Write as _};
 use std::str::FromStr;

@@ -93,7 +93,8 @@ pub(crate) fn binlog_blocker(
     })
 }
 
-/// A promoted source keeps the `gtid_slave_pos` that it had as a replica, and so does a physical backup of it.
+/// A promoted source keeps the `gtid_slave_pos` that it had as a replica, and so does a physical backup of
+/// it.
 pub(crate) fn promotion_blocker(replicated: &GtidSet, target: &Target) -> Option<String> {
     let known = target.known.domain_ends();
     let is_promotion = |(domain, last): (u32, Gtid)| {

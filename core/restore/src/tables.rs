@@ -229,6 +229,8 @@ mod tests {
             let mut preview = Preview::new(shop());
             for text in ddl {
                 preview.ddl(&Statement {
+                    // The binlog names a new database as the default one.
+                    database: "other".into(),
                     text: (*text).into(),
                     ..Statement::default()
                 });

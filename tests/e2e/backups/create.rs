@@ -160,3 +160,26 @@ fn slow_other_tool_supplies_a_stream_and_its_gtids() {
     operator.run(&restore).expect(0, "Applied 0 transactions");
     assert_eq!(super::orders(&server), super::orders(&stage.source));
 }
+
+#[test]
+fn slow_account_of_the_guide_is_enough() {
+    let stage = Stage::start("backup-account", Version::V8_4, "");
+    stage.source.run(&[
+        "CREATE USER backup",
+        "GRANT SELECT, SHOW VIEW, TRIGGER, EVENT, LOCK TABLES, RELOAD, REPLICATION CLIENT ON *.* TO backup",
+    ]);
+    let line = format!("backup create --user backup {}", host(&stage.source));
+    stage.operator.run(&line).expect(1, "XA_RECOVER_ADMIN");
+    stage
+        .source
+        .run(&["GRANT XA_RECOVER_ADMIN ON *.* TO backup"]);
+    stage.operator.run(&line).expect(0, "Created");
+    stage.source.run(&[
+        "SET GLOBAL partial_revokes = ON",
+        "REVOKE TRIGGER ON shop.* FROM backup",
+    ]);
+    stage
+        .operator
+        .run(&line)
+        .expect(1, "REVOKE TRIGGER ON `shop`");
+}

@@ -48,3 +48,23 @@ fn drill_records_its_result(version: Version) {
         "{recorded}"
     );
 }
+
+#[test]
+fn slow_known_difference_outlasts_a_partial_drill_and_is_shown_by_a_restore() {
+    let stage = Stage::start("drill-partial", Version::Maria11_8, "");
+    stage.write(&[
+        "CREATE TABLE shop.sizes (id INT PRIMARY KEY, f FLOAT)",
+        "INSERT INTO shop.sizes VALUES (1, 1.0000001)",
+    ]);
+    stage.back_up("");
+    let run = |line: &str, name| {
+        let server = stage.empty_server(name);
+        stage.operator.run(&format!("{line} {}", host(&server)))
+    };
+    run("backup drill", "first").expect(1, "shop.sizes");
+    run("backup drill --tables shop.orders", "second").expect(0, "An earlier drill found");
+    assert_eq!(stage.status()["last_drill"]["result"], "different");
+    run("restore --from-backup --through latest --dry-run", "third")
+        .expect(0, "`sizes`.`f`, are rounded")
+        .expect(0, "in a drill, it differs");
+}

@@ -47,7 +47,8 @@ fn slow_tables_come_back_exactly_after_a_drop_a_truncate_and_a_cascade() {
             "SET NAMES utf8mb4, sql_mode = 'NO_AUTO_VALUE_ON_ZERO', time_zone = '+02:00'",
             ODD_TABLE,
             ODD_ROWS,
-            "CREATE TRIGGER shop.bump BEFORE INSERT ON shop.`odd ``x` FOR EACH ROW BEGIN SET NEW.y = 2000; END",
+            "CREATE TRIGGER shop.bump BEFORE INSERT ON shop.`odd ``x` FOR EACH ROW \
+             BEGIN SET NEW.y = 2000; END",
             "CREATE TABLE shop.teams (id INT PRIMARY KEY)",
             "CREATE TABLE shop.members (id INT PRIMARY KEY, team INT, \
              CONSTRAINT team FOREIGN KEY (team) REFERENCES shop.teams (id) ON DELETE CASCADE)",

@@ -207,7 +207,9 @@ fn slow_dump_checks_its_target_and_tools_and_is_finished_only_by_a_rebuild() {
         .run(&format!("{rebuild} --replication-ca /missing.pem"))
         .expect(1, "cannot connect");
     operator.run(&attach).expect(1, "unfinished rebuild");
-    let resumed = operator.run(&rebuild).expect(0, "matches the source");
+    let resumed = operator
+        .run(&format!("{rebuild} --replication-ca none"))
+        .expect(0, "matches the source");
     assert!(!resumed.output.contains("ERASE"), "{resumed:?}");
 }
 

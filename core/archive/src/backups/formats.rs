@@ -25,6 +25,8 @@ pub struct Backup {
     pub taken_s: u64,
     /// Why it may not roll forward, although its tool has succeeded.
     pub caveat: Option<String>,
+    /// A `FLOAT` column whose values it has rounded.
+    pub rounded_column: Option<String>,
     /// The fingerprint of the key that encrypted it.
     pub key: Option<String>,
     /// The consecutive ranges of the tool's output.

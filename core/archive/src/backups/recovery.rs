@@ -112,8 +112,8 @@ impl<'a> Recovery<'a> {
         equal.map(|drill| drill.ended_s)
     }
 
-    /// Returns the names of the backups to delete: those that are older than `keep_s`, and are corrupt or have
-    /// a good successor.
+    /// Returns the names of the backups to delete: those that are older than `keep_s`, and are corrupt or
+    /// have a good successor.
     pub(crate) fn expired_backups(&self, keep_s: u64, unix_s: u64) -> Vec<&'a str> {
         let (all, now_s) = (self.backups.finished(), self.contents.time_s(unix_s));
         let last_good = all.iter().rposition(|listed| self.is_good(listed));

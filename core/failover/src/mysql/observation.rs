@@ -153,6 +153,8 @@ pub struct Channel {
     /// Whether it verifies its source's certificate, and whether it presents one of its own.
     pub verifies_source: bool,
     pub has_certificate: bool,
+    /// Whether it names a CA. MariaDB can verify a certificate without one.
+    pub has_ca: bool,
     /// The transactions in its relay log.
     pub retrieved: GtidSet,
     /// Whether it finds its position by GTID. Otherwise MariaDB does not report `retrieved`.

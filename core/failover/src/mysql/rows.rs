@@ -78,6 +78,7 @@ pub(super) fn channel(row: &NamedRow<'_>) -> Option<Channel> {
     let receiver = *row.get("replica_io_running")?;
     let read = (text("source_log_file"), text("read_source_log_pos"));
     let applied = (text("relay_source_log_file"), text("exec_source_log_pos"));
+    let has_ca = !options(row, &["source_ssl_ca_file", "source_ssl_ca_path"]).is_empty();
     let mut channel = Channel {
         name: text("channel_name").to_owned(),
         host: printable(text("source_host")),
@@ -93,8 +94,8 @@ pub(super) fn channel(row: &NamedRow<'_>) -> Option<Channel> {
         delay_s: text("sql_delay").parse().unwrap_or(0),
         skip_counter: 0,
         filters: options(row, &FILTERS),
-        verifies_source: !options(row, &["source_ssl_ca_file", "source_ssl_ca_path"]).is_empty()
-            || text("source_ssl_verify_server_cert") == "Yes",
+        has_ca,
+        verifies_source: has_ca || text("source_ssl_verify_server_cert") == "Yes",
         has_certificate: !text("source_ssl_cert").is_empty(),
         retrieved: text("retrieved_gtid_set").parse::<GtidSet>().ok()?,
         auto_position: text("auto_position") == "1" || !matches!(text("using_gtid"), "" | "No"),

@@ -104,6 +104,7 @@ pub(super) fn plan(
     let (server, seen) = (&recipient.server, &recipient.seen);
     require(server, seen, &TO_LOAD)?;
     require(&donor.server, &donor.seen, &TO_DUMP)?;
+    refuse_partial_revokes(world, &donor.server)?;
     let tools = world.tools(seen.release().flavor())?;
     let locked_table = other_engine_table(world, &donor.server)?;
     if let Some(obstacle) = obstacle(world, recipient, donor, &tools)? {
@@ -176,6 +177,21 @@ pub(crate) fn check_floats(
 ) -> Result<(), Error> {
     match rounded_float(world, donor)? {
         Some(column) => Err(Problem::RoundedFloats(column).of(server)),
+        None => Ok(()),
+    }
+}
+
+/// A dump silently leaves out what its account cannot see.
+pub(crate) fn refuse_partial_revokes(world: &mut dyn World, donor: &Server) -> Result<(), Error> {
+    let grants = on(world, donor).rows("SHOW GRANTS")?.concat();
+    let revoked = grants.iter().find(|line| {
+        let privileges = line
+            .strip_prefix("REVOKE ")
+            .and_then(|rest| rest.split(" ON ").next());
+        privileges.is_some_and(|list| list.split(", ").any(|name| TO_DUMP.contains(&name)))
+    });
+    match revoked {
+        Some(line) => Err(Problem::PartialRevoke(printable(line)).of(donor)),
         None => Ok(()),
     }
 }

@@ -121,7 +121,7 @@ impl Rebuild {
         let databases = safety::check(world, target, &self.erased)?;
         let verifies = target
             .own_channel()
-            .is_some_and(|own| own.verifies_source && target.is_from_cluster(own));
+            .is_some_and(|own| own.has_ca && target.is_from_cluster(own));
         if verifies && self.attach.channel.ca == Ca::Unchanged {
             return Err(target.problem(Problem::CaNeeded));
         }

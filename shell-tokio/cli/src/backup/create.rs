@@ -60,7 +60,8 @@ pub(crate) struct CreateArgs {
     #[arg(long, value_name = "FILE", requires = "command")]
     gtids_file: Option<PathBuf>,
     /// Instead of --host: a tool that writes a backup to its standard output
-    #[arg(last = true, requires = "gtids_file", conflicts_with_all = ["host", "port", "method", "allow_lock"])]
+    #[arg(last = true, requires = "gtids_file")]
+    #[arg(conflicts_with_all = ["host", "port", "method", "allow_lock"])]
     command: Vec<OsString>,
     #[command(flatten)]
     login: LoginArgs,
@@ -89,6 +90,8 @@ struct Attempt {
 
 impl CreateArgs {
     pub(super) fn run(&self) -> Result<()> {
+        // In a directory, the backup would show the accounts' password hashes to everyone.
+        os::set_private_umask();
         let began = Instant::now();
         let client = self.node.client()?;
         let bucket = self.archive.open(&self.node, &client)?;
@@ -115,8 +118,8 @@ impl CreateArgs {
         let backup = backup.map_err(|error| attempt.abort(&error))?;
         if let Some(caveat) = &backup.caveat {
             note(&format!(
-                "warning: {caveat}. The backup may fail to roll forward, so older ones are kept. Test it with \
-                 `kingbus backup drill`."
+                "warning: {caveat}. The backup may fail to roll forward, so older ones are kept. Test it \
+                 with `kingbus backup drill`."
             ));
         }
         let text = format!(
@@ -163,7 +166,8 @@ fn check_archive(client: &Client, bucket: &Bucket) -> Result<()> {
     let contents = list_newest(bucket)?;
     let newest = contents.all().files().last().with_context(|| {
         format!(
-            "{url} has no binlog. Check --url, and that `kingbus status` shows a working archive."
+            "{url} has no binlog yet. A new archive gets its first within archive.upload_interval, or at \
+             once after FLUSH BINARY LOGS on the source. Otherwise check --url and `kingbus status`."
         )
     })?;
     let stored = fetch_status(client)?.status.executed;
@@ -195,6 +199,7 @@ impl Attempt {
         let draft = draft(Method::Dump, &tools.dump, Some(subject));
         let mut backup = self.run(dumper, LOCK_TIMEOUT, draft, |bytes| scanner.take(bytes))?;
         backup.gtids = check_gtids(&mut self.world, &scanner.finish(tools.release.flavor())?)?;
+        backup.rounded_column.clone_from(&plan.rounded_column);
         // The session has been idle for as long as the dump took.
         self.world.disconnect();
         let end = Subject::inspect(&mut self.world, server)?.logged;

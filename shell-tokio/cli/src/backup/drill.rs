@@ -117,11 +117,23 @@ impl DrillArgs {
             name: new_name("drill"),
             backup: backup.name.clone(),
             result,
-            detail: summary,
+            detail: match &self.tables {
+                Some(patterns) => format!("{summary}, with only the tables {patterns:.200}"),
+                None => summary,
+            },
             ended_s: os::unix_time(),
             restore_s,
             total_s: began.elapsed().as_secs(),
         };
+        let earlier = backups.last_drill_of(backup).map(|drill| drill.result);
+        let is_conclusive = result == DrillResult::Different
+            || result == DrillResult::Equal && self.tables.is_none();
+        if earlier == Some(DrillResult::Different) && !is_conclusive {
+            note(
+                "An earlier drill found a difference. Only one of all tables replaces that result.",
+            );
+            return report(&drill);
+        }
         let recorded = block_on(async { Ok(bucket.reopen()?.put_drill(&drill).await?) });
         if let Err(error) = refreshed_status(&access.client) {
             note(&format!(

@@ -1,5 +1,5 @@
-//! Implements `kingbus backup`. `list`, `fetch` and `remove` use only the archive, so they work when all nodes
-//! are down.
+//! Implements `kingbus backup`. `list`, `fetch` and `remove` use only the archive, so they work when all
+//! nodes are down.
 
 mod create;
 mod drill;

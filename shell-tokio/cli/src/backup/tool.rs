@@ -46,12 +46,15 @@ pub(super) async fn stream(
     let (mut total, mut first_s, mut shown) = (0, None, Instant::now());
     loop {
         let limit = first_s.map_or(start_timeout, |_| STALL_TIMEOUT);
-        let len = timeout(limit, output.read(&mut buffer)).await.map_err(|_| {
-            anyhow::anyhow!(
-                "{name} has written nothing for {} s. It may be waiting for a long query; see SHOW PROCESSLIST.",
-                limit.as_secs()
-            )
-        })??;
+        let len = timeout(limit, output.read(&mut buffer))
+            .await
+            .map_err(|_| {
+                anyhow::anyhow!(
+                    "{name} has written nothing for {} s. It may be waiting for a long query; \
+                 see SHOW PROCESSLIST.",
+                    limit.as_secs()
+                )
+            })??;
         if len == 0 {
             break;
         }

@@ -49,7 +49,8 @@ fn restore_line(status: &ArchiveStatus) -> String {
         },
     );
     format!(
-        "possible from {:.19}Z to the last stored transaction\n          {} backup(s), the newest of {:.19}Z; {drill}",
+        "possible from {:.19}Z to the last stored transaction\n          {} backup(s), \
+         the newest of {:.19}Z; {drill}",
         window.from,
         usable.count(),
         newest.taken

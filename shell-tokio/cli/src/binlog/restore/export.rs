@@ -67,8 +67,13 @@ impl ExportFile {
         let counts = Vec::from_iter(
             counts.map(|(name, table)| format!("{name} with {} row(s)", table.rows)),
         );
+        let merge = if self.tables.iter().any(|table| table.new_name.is_some()) {
+            " Then copy the missing rows into the original tables, with INSERT ... SELECT."
+        } else {
+            ""
+        };
         let message = format!(
-            "Wrote {shown}, which creates {}. Load it on the source with the mysql client.",
+            "Wrote {shown}, which creates {}. Load it on the source with the mysql client.{merge}",
             printable(&counts.join(", "))
         );
         Ok((message, export.tables.iter().map(|table| table.rows).sum()))

@@ -134,7 +134,10 @@ impl<'a> Job<'a> {
                 .and_then(|()| loader.finish(false))
                 .and_then(|()| Ok(load.finish(&backup.gtids)?));
             loaded.map_err(|error| {
-                anyhow!("{error:#}\nThe load is incomplete. Start again with an empty server.")
+                anyhow!(
+                    "{error:#}\nThe load is incomplete. Start again with an empty server. If the \
+                     backup is corrupt, select another with --backup, and remove this one."
+                )
             })
         })?;
         self.settings.is_position_confirmed = true;

@@ -17,8 +17,9 @@ use std::time::Instant;
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use kingbus_admin_api::binlog::RestorePoint;
-use kingbus_archive::{Backup, Method};
+use kingbus_archive::{Backup, Backups, DrillResult, Method};
 use kingbus_archive_storage::Bucket;
+use kingbus_base::text::printable;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_platform::os::timestamp;
 use kingbus_restore::Outcome;
@@ -39,9 +40,9 @@ use crate::terminal::confirm::ConfirmArgs;
 use crate::terminal::interrupt::say_on_interrupt;
 use crate::terminal::output::{Incomplete, done};
 
-const INTERRUPTED: &str = "Once its backup is loaded, the server continues up to the target. Run this command \
-    again without --from-backup to verify the result, or STOP REPLICA there to stop it. Its replica_parallel_* \
-    variables stay changed until it restarts.";
+const INTERRUPTED: &str = "Once its backup is loaded, the server continues up to the target. Run this \
+    command again without --from-backup to verify the result, or STOP REPLICA there to stop it. Its \
+    replica_parallel_* variables stay changed until it restarts.";
 
 #[derive(Debug, Args)]
 pub(crate) struct RestoreArgs {
@@ -122,8 +123,8 @@ impl RestoreArgs {
                 timestamp::seconds_text(oldest.taken_s)
             )
         })?;
-        if let Some(caveat) = &backup.caveat {
-            note(&format!("warning: {}: {caveat}.", backup.name));
+        for doubt in doubts(backup, &backups) {
+            note(&format!("warning: {}: {}.", backup.name, printable(&doubt)));
         }
         Ok((bucket, Arc::clone(backup), point))
     }
@@ -223,8 +224,8 @@ impl RestoreArgs {
         if let Some(file) = export {
             let (summary, rows) = file.write(job.access).map_err(|error| {
                 anyhow::anyhow!(
-                    "{error:#}\nThe server is at the target. To export from it, run this command again without \
-                     --from-backup."
+                    "{error:#}\nThe server is at the target. To export from it, run this command again \
+                     without --from-backup."
                 )
             })?;
             text = format!("{text}\n{summary}");
@@ -239,6 +240,20 @@ impl RestoreArgs {
             None => Ok(()),
         }
     }
+}
+
+/// Returns the known reasons why a backup may not have the source's rows.
+fn doubts(backup: &Backup, all: &Backups) -> impl Iterator<Item = String> {
+    let rounded = backup.rounded_column.as_ref();
+    let rounded =
+        rounded.map(|column| format!("its FLOAT values, such as in {column}, are rounded"));
+    let drill = all.last_drill_of(backup);
+    let drill = drill.filter(|drill| drill.result == DrillResult::Different);
+    let drill =
+        drill.map(|drill| format!("in a drill, {}. --backup selects another", drill.detail));
+    [backup.caveat.clone(), rounded, drill]
+        .into_iter()
+        .flatten()
 }
 
 /// Says exactly what has been verified.

@@ -52,8 +52,8 @@ pub(super) fn run(
     };
     let text = format!(
         "Prepared {} in {shown}. Give the directory to the server's user, and start MariaDB on it with a \
-         server_id of its own, --skip-slave-start and --event-scheduler=OFF. Then run `kingbus restore --host \
-         HOST --backup-gtids {} --through {target}`.",
+         server_id of its own, --skip-slave-start and --event-scheduler=OFF. Then run `kingbus restore \
+         --host HOST --backup-gtids {} --through {target}`.",
         backup.name,
         position(backup)
     );
@@ -111,8 +111,9 @@ pub(crate) fn advice(backup: &Backup) -> String {
             )
         }
         Method::External => format!(
-            "{name} is the output of {}. Get it with `kingbus backup fetch {name} --output FILE`, and restore \
-             it with that tool. Then run this command with --backup-gtids {} instead of --from-backup.",
+            "{name} is the output of {}. Get it with `kingbus backup fetch {name} --output FILE`, and \
+             restore it with that tool. Then run this command with --backup-gtids {} instead of \
+             --from-backup.",
             backup.tool,
             position(backup)
         ),
