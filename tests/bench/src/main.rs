@@ -4,6 +4,7 @@
 
 mod archive;
 mod awake;
+mod backup;
 mod cdc;
 mod changes;
 mod commits;
@@ -67,7 +68,7 @@ struct Arguments {
     /// turn-latency-tls, watched, commits, huge, tib, changes, archive (or archive-transfer, archive-cost,
     /// archive-restore), scrub (or scrub-writes, scrub-small, scrub-large), failover, succession,
     /// cdc (or cdc-snapshot, cdc-tables, cdc-sink, cdc-undo, cdc-apply, cdc-history, cdc-schema),
-    /// switchover, compare, streams (or streams-many, streams-backlogs, streams-threads),
+    /// switchover, backup, compare, streams (or streams-many, streams-backlogs, streams-threads),
     /// simulator or hour, which runs only when it is named;
     /// with --against turn, or of it turn-latency, turn-drain, turn-fanout (each -small or -large), and
     /// for programs that encrypt turn-fanout-tls (turn-fanout-tls-small, turn-fanout-tls-large).
@@ -98,7 +99,7 @@ struct Arguments {
 }
 
 /// The benchmark parts, in execution order.
-const PARTS: [&str; 47] = [
+const PARTS: [&str; 48] = [
     "limits",
     "small",
     "large",
@@ -127,6 +128,7 @@ const PARTS: [&str; 47] = [
     "archive-transfer",
     "archive-cost",
     "archive-restore",
+    "backup",
     "scrub-writes",
     "scrub-small",
     "scrub-large",
@@ -287,6 +289,7 @@ fn run(part: &str, arguments: &Arguments, figures: &mut Results) {
         "archive-transfer" => archive::transfer(arguments, figures),
         "archive-cost" => archive::cost(arguments, figures),
         "archive-restore" => archive::restore(arguments, figures),
+        "backup" => backup::run(arguments, figures),
         "scrub-writes" => scrub::writes(arguments, figures),
         "scrub-small" => scrub::reads(arguments, figures, Size::Small),
         "scrub-large" => scrub::reads(arguments, figures, Size::Large),

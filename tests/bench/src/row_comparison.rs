@@ -69,7 +69,7 @@ pub(crate) fn run(arguments: &Arguments, figures: &mut Results) {
 }
 
 /// Creates a table like sysbench's, without logging it.
-fn fill(server: &Server, database: &str, rows: u64) {
+pub(crate) fn fill(server: &Server, database: &str, rows: u64) {
     server.run(&[
         "SET sql_log_bin = 0, cte_max_recursion_depth = 100000000",
         &format!("CREATE DATABASE {database}"),
