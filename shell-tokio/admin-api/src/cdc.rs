@@ -57,6 +57,13 @@ pub struct WantedChanges {
     /// Maximum rows per second of a snapshot.
     /// Default: no limit
     pub snapshot_rate: Option<u64>,
+    /// Only the transactions of this connection to the source.
+    /// Default: all
+    pub connection: Option<u32>,
+    /// Add the connection's ID to each line, if the binlog has it.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    #[cfg_attr(feature = "schema", schemars(!skip_serializing_if))]
+    pub show_connection: bool,
 }
 
 /// Body of `PUT /v1/consumers/{name}`.

@@ -15,6 +15,9 @@ const XA_PREPARED: u8 = 64;
 const XA_COMPLETED: u8 = 128;
 /// Its extra flags for the start and the rollback of an ALTER under `binlog_alter_two_phase`.
 const UNCOMMITTED_ALTER: u8 = 2 | 8;
+/// The extra flags that add a field, each with that field's length.
+const EXTRA_FIELDS: [(u8, usize); 2] = [(1, 1), (4 | 8, 8)];
+const HAS_THREAD_ID: u8 = 16;
 /// The rest of a GTID list's first field are flags.
 const COUNT_MASK: u32 = (1 << 28) - 1;
 
@@ -28,6 +31,8 @@ pub struct Begin<'a> {
     pub is_standalone: bool,
     /// Whether that statement is an ALTER that has no effect here.
     pub is_uncommitted_alter: bool,
+    /// The connection ID on the source, from MariaDB 11.5 on.
+    pub thread_id: Option<u32>,
     /// The format ID and the two parts of the XID, if the transaction ends with XA PREPARE.
     xid: Option<(u32, [&'a [u8]; 2])>,
 }
@@ -49,10 +54,18 @@ impl<'a> Begin<'a> {
             Some((gno, domain, flags, xid))
         };
         let (gno, domain, flags, xid) = fields().ok_or(EventError::Truncated)?;
+        let extra = r.u8().unwrap_or_default();
+        let mut thread_id = || {
+            for (flags, len) in EXTRA_FIELDS {
+                r.bytes(if extra & flags == 0 { 0 } else { len })?;
+            }
+            r.u32().filter(|_| extra & HAS_THREAD_ID != 0)
+        };
         Ok(Begin {
+            thread_id: thread_id(),
             gtid: Gtid::mariadb(domain, head.server_id, gno).ok_or(SEQUENCE_NUMBER)?,
             is_standalone: flags & STANDALONE != 0,
-            is_uncommitted_alter: r.u8().is_some_and(|extra| extra & UNCOMMITTED_ALTER != 0),
+            is_uncommitted_alter: extra & UNCOMMITTED_ALTER != 0,
             xid: xid.filter(|_| flags & XA_PREPARED != 0),
         })
     }

@@ -31,6 +31,9 @@ use super::stream::{StreamOptions, Unreadable};
 use crate::event::{Defect, Encoding};
 use crate::table_cache::SelectedTable;
 
+pub const CONNECTION_UNKNOWN: &str =
+    "the binlog does not say which connection wrote this. MariaDB logs that from 11.5 on";
+
 /// The fields shared by all lines of a transaction.
 #[derive(Debug, Default)]
 pub struct Transaction {
@@ -38,7 +41,9 @@ pub struct Transaction {
     pub gtid: Option<Gtid>,
     /// In microseconds since 1970.
     pub(crate) committed_us: u64,
-    pub(crate) server_id: u32,
+    pub server_id: u32,
+    /// The ID of the connection that committed it, if the binlog has that.
+    pub connection: Option<u32>,
     /// The XA ID. The changes take effect only when it is committed.
     pub(crate) xa: Option<String>,
 }
@@ -46,6 +51,11 @@ pub struct Transaction {
 impl Transaction {
     pub fn gtid_text(&self) -> String {
         self.gtid.map(|gtid| gtid.to_string()).unwrap_or_default()
+    }
+
+    /// Whether it is known to be of another connection than the wanted one.
+    pub fn is_of_other(&self, wanted: Option<u32>) -> bool {
+        wanted.is_some() && self.connection.is_some() && self.connection != wanted
     }
 
     pub fn time_text(&self) -> String {
@@ -68,6 +78,8 @@ pub(crate) struct Lines {
     format: Format,
     with_keys: bool,
     with_schema: bool,
+    with_connection: bool,
+    connection: Option<u32>,
     /// Whether the lines are [`Encoding::DebeziumRecord`].
     is_debezium_record: bool,
     is_debezium_compatible: bool,
@@ -117,6 +129,8 @@ impl Lines {
             format: options.format,
             with_keys: options.with_keys,
             with_schema: options.with_schema,
+            with_connection: options.with_connection,
+            connection: options.connection,
             is_debezium_record: options.events == Some(Encoding::DebeziumRecord),
             is_debezium_compatible: options.is_debezium_compatible,
             recorder: options.events.map(|_| Box::default()),
@@ -212,6 +226,13 @@ impl Lines {
         before: &[Cell<'_>],
         after: &[Cell<'_>],
     ) -> Result<(), Unreadable> {
+        if self.connection.is_some() && !self.is_reading {
+            if self.transaction.connection.is_none() {
+                return self.unreadable(out, None, CONNECTION_UNKNOWN);
+            } else if self.transaction.is_of_other(self.connection) {
+                return Ok(());
+            }
+        }
         let Some(masks) = &selected.masks else {
             return self.visible_row(out, selected, before, after, None);
         };
@@ -330,7 +351,7 @@ impl Lines {
         if let Some(scanner) = &mut self.scanner {
             return scanner.other(out, &self.transaction, op, (database, table), text);
         }
-        if self.rows_only && !op.is_essential() {
+        if self.rows_only && !op.is_essential() || self.transaction.is_of_other(self.connection) {
             return;
         }
         let mark = self.mark(out);
@@ -351,7 +372,7 @@ impl Lines {
 
     /// Takes note of a change without row events, for a consumer of only rows.
     pub(crate) fn note_omission(&mut self, what: &str) {
-        if self.rows_only {
+        if self.rows_only && !self.transaction.is_of_other(self.connection) {
             self.omission.get_or_insert_with(|| what.to_owned());
         }
     }
@@ -538,6 +559,14 @@ impl Lines {
                 put_number(head, "xid", of.scn);
                 put_number(head, "server_id", of.server_id.into());
             }
+        }
+        if let Some(id) = of.connection.filter(|_| self.with_connection) {
+            let field = match self.format {
+                Format::Kingbus => "connection",
+                Format::Debezium => "thread",
+                Format::Maxwell => "thread_id",
+            };
+            put_number(head, field, id.into());
         }
     }
 }

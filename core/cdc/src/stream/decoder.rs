@@ -287,8 +287,12 @@ impl Decoder {
             }
             kind::QUERY if self.is_uncommitted_alter => self.end(out),
             kind::QUERY => match Query::parse(event, checksum) {
-                Ok(query) if query.statement == b"BEGIN" => self.is_block = true,
+                Ok(query) if query.statement == b"BEGIN" => {
+                    self.note_connection(&query);
+                    self.is_block = true;
+                }
                 Ok(query) => {
+                    self.note_connection(&query);
                     let mut statement = statement(&query, head, self.flavor, self.server_version);
                     statement.is_uncertain |= event.len() < head.len as usize;
                     self.query(&query, statement, out)?;
@@ -317,6 +321,13 @@ impl Decoder {
             _ => {}
         }
         Ok(())
+    }
+
+    /// A later statement, such as MariaDB's `SAVEPOINT`, would name it for only a part of the transaction.
+    fn note_connection(&mut self, query: &Query<'_>) {
+        if !self.is_block {
+            self.lines.transaction.connection = Some(query.thread_id);
+        }
     }
 
     pub(super) fn note_position(&mut self, head: &Header) {
@@ -414,6 +425,7 @@ impl Decoder {
                 us => us,
             },
             server_id: head.server_id,
+            connection: None,
             xa: None,
         });
     }
@@ -446,6 +458,7 @@ impl Decoder {
             Flavor::MariaDb,
             begin.is_some_and(|begin| begin.is_uncommitted_alter),
         );
+        self.lines.transaction.connection = begin.and_then(|begin| begin.thread_id);
         if let Some(begin) = begin.filter(|begin| !begin.is_standalone) {
             self.begin_block(begin.xid());
         }

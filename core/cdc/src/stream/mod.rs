@@ -60,6 +60,10 @@ pub struct StreamOptions {
     pub with_schema: bool,
     /// Omit all other lines, except those that report lost or rolled-back rows.
     pub rows_only: bool,
+    /// Deliver only the transactions of this connection to the source.
+    pub connection: Option<u32>,
+    /// Add the connection's ID to each line.
+    pub with_connection: bool,
     /// Deliver the rows of an XA transaction with its commit.
     pub xa_at_commit: bool,
     /// Each line is a server-sent event.

@@ -181,7 +181,22 @@ fn options(asked: &WantedChanges) -> Result<StreamOptions, InvalidValue> {
             "only the debezium format has a schema",
         ));
     }
+    if asked.connection.is_some() && (asked.snapshot || asked.consumer.is_some()) {
+        return Err(InvalidValue::of(
+            "connection",
+            "a snapshot or a named consumer needs the changes of all connections",
+        ));
+    }
+    let with_connection = asked.show_connection || asked.connection.is_some();
+    if with_connection && asked.schema {
+        return Err(InvalidValue::of(
+            "schema",
+            "it has no field for a connection",
+        ));
+    }
     Ok(StreamOptions {
+        connection: asked.connection,
+        with_connection,
         filter: filter.map_err(|error| InvalidValue::of("exclude_columns", error))?,
         format,
         with_keys: asked.keys,

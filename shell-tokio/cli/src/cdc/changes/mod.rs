@@ -57,6 +57,12 @@ pub(crate) struct ChangesArgs {
     /// Tables, such as 'shop.*,!shop.log' [default: all]
     #[arg(long, value_name = "PATTERNS")]
     tables: Option<String>,
+    /// Only the transactions of this connection to the source. `kingbus top` lists the IDs
+    #[arg(long, value_name = "ID", conflicts_with_all = ["consumer", "snapshot"])]
+    connection: Option<u32>,
+    /// Add the connection's ID to each line, if the binlog has it
+    #[arg(long)]
+    show_connection: bool,
     /// Also print the existing rows, from the query server. With --until latest, stop after them
     #[arg(long)]
     snapshot: bool,
@@ -141,6 +147,8 @@ impl ChangesArgs {
             xa: self.xa.clone(),
             snapshot: self.snapshot,
             snapshot_rate: self.snapshot_rate,
+            connection: self.connection,
+            show_connection: self.show_connection,
         })
     }
 }
