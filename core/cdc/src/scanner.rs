@@ -3,6 +3,7 @@
 use std::fmt::Debug;
 
 use kingbus_rows::image::Cell;
+use kingbus_schema::Name;
 
 use crate::line::{Op, Transaction};
 use crate::table_cache::SelectedTable;
@@ -48,6 +49,14 @@ pub trait Scanner: Debug + Send + Sync {
         name: (&str, Option<&str>),
         text: Option<&str>,
     );
+
+    /// Takes the only table that the following statement-format write names as its target.
+    fn statement_target(&mut self, _: &Name) {}
+
+    /// Takes a statement-format write to a tool's table, or to a database of which nothing is selected.
+    fn unrelated_statement(&mut self, out: &mut Vec<u8>, of: &Transaction, _table: &Name) {
+        self.other(out, of, Op::Statement, ("", None), None);
+    }
 
     /// May be called again before the next transaction.
     fn end(&mut self, _out: &mut Vec<u8>, _: &Transaction) {}

@@ -11,7 +11,7 @@ use kingbus_rows::Decimals;
 use kingbus_rows::image::Cell;
 use kingbus_rows::table_map::{self, Column, MetadataLevel, Table};
 use kingbus_schema::filter::shadow;
-use kingbus_schema::{Ddl, Definition, Name, SchemaFollower, Selection};
+use kingbus_schema::{Cascade, Ddl, Definition, Name, SchemaFollower, Selection};
 
 use super::stream::StreamOptions;
 use crate::column_rules::SeenRenames;
@@ -81,6 +81,8 @@ pub struct SelectedTable {
     pub serial: u64,
     /// In a scan, the fingerprint of the table's definition if the schema history has one.
     pub definition: Option<u64>,
+    /// In a scan, the cascades from it that the schema history has at this point.
+    pub cascades: Vec<Cascade>,
     pub(crate) lacks_precision: bool,
 }
 
@@ -255,6 +257,7 @@ impl Tables {
                     selected.lacks_precision = lacks_precision;
                     if self.is_scan {
                         selected.definition = definition.map(Definition::fingerprint);
+                        selected.cascades = known_cascades(schema, name, number);
                     }
                     Ok(selected)
                 });
@@ -364,6 +367,7 @@ impl Tables {
             lacks_defaults: false,
             serial: self.parsed,
             definition: None,
+            cascades: Vec::new(),
             lacks_precision: false,
         }
     }
@@ -395,6 +399,15 @@ impl Tables {
         reduced.key = key.unwrap_or_default();
         Ok((reduced, kept))
     }
+}
+
+fn known_cascades(schema: &SchemaFollower, parent: &Name, number: u64) -> Vec<Cascade> {
+    let all = schema
+        .history()
+        .map(|history| history.cascades_from(parent, number));
+    let mut all = all.unwrap_or_default();
+    all.retain(|cascade| schema.at(&cascade.table, number).0.is_some());
+    all
 }
 
 /// A definition that was read from the source may apply only from the next transaction on.

@@ -43,8 +43,10 @@ mod stale;
 mod stale_tests;
 mod statement;
 mod stored;
+pub mod target;
 #[cfg(test)]
 mod tests;
+pub mod tool_tables;
 mod tracker;
 mod wait;
 

@@ -5,7 +5,7 @@
 use kingbus_base::sql::Token;
 
 use crate::cursor::Cursor;
-use crate::{Name, Statement};
+use crate::{Name, Statement, target};
 
 /// In the syntax of `replicate-wild-ignore-table`, with `%` only at the end.
 pub const PATTERNS: [&str; 8] = [
@@ -22,34 +22,6 @@ pub const PATTERNS: [&str; 8] = [
     // Alibaba Cloud.
     r"mysql.ha\_health\_check",
 ];
-
-/// The words before a parenthesis that do not call a stored function.
-const BUILT_IN: [&str; 18] = [
-    "AND",
-    "CONCAT",
-    "CURRENT_TIMESTAMP",
-    "CURRENT_USER",
-    "IF",
-    "IFNULL",
-    "IN",
-    "NAME_CONST",
-    "NOW",
-    "OR",
-    "ROUND",
-    "UNIX_TIMESTAMP",
-    "USER",
-    "UTC_TIMESTAMP",
-    "VALUE",
-    "VALUES",
-    "VERSION",
-    "WHERE",
-];
-
-/// Enough for the verb, its modifiers and a qualified name.
-const HEAD_TOKENS: usize = 8;
-
-/// A service's statements are far shorter.
-const STATEMENT_BYTES_MAX: usize = 16 << 10;
 
 /// Returns the one of [`PATTERNS`] that matches a table.
 pub fn pattern_of((database, table): &Name) -> Option<&'static str> {
@@ -89,21 +61,10 @@ pub fn is_service_filter(filter: &str, rule: &str) -> bool {
 
 /// Returns the service table that a statement-format write changes, if it cannot change any other.
 pub fn only_target(statement: &Statement<'_>) -> Option<Name> {
-    if statement.is_uncertain || statement.text.len() > STATEMENT_BYTES_MAX {
-        return None;
-    }
-    let head: Vec<_> = statement.scan().take(HEAD_TOKENS).collect();
     // Only in `mysql` can a table have no triggers.
-    first_target(&mut Cursor(&head), statement)
-        .filter(|name| name.0 == "mysql" && contains(name))?;
-
-    let tokens = statement.tokens();
-    let mut at = Cursor(&tokens);
-    let name = first_target(&mut at, statement)?;
-    let has_one_table = Cursor(&tokens).sees(&["INSERT", "REPLACE"])
-        || at.end().is_some()
-        || at.sees(&["SET", "WHERE", "ORDER", "LIMIT"]);
-    (has_one_table && !may_call_function(at)).then_some(name)
+    target::named(statement).filter(|name| name.0 == "mysql" && contains(name))?;
+    // A query can call a stored function through a view.
+    target::only(statement).filter(|_| !Cursor(&statement.tokens()).contains(&["SELECT", "TABLE"]))
 }
 
 /// Whether a statement has the name of a service table anywhere.
@@ -122,33 +83,6 @@ pub fn is_named_in(statement: &Statement<'_>) -> bool {
         before[1] = token;
         is_named
     })
-}
-
-fn first_target(at: &mut Cursor<'_>, statement: &Statement<'_>) -> Option<Name> {
-    at.require(&["INSERT", "REPLACE", "UPDATE", "DELETE"])?;
-    while at.take_any(&[
-        "LOW_PRIORITY",
-        "HIGH_PRIORITY",
-        "DELAYED",
-        "QUICK",
-        "IGNORE",
-    ]) {}
-    at.take_any(&["INTO", "FROM"]);
-    at.table(&statement.database)
-}
-
-/// A stored function can write any table, and a query can call one through a view.
-fn may_call_function(at: Cursor<'_>) -> bool {
-    let is_call = |pair: &[Token<'_>]| {
-        pair[1] == Token::Symbol('(')
-            && pair[0].name().is_some()
-            && !BUILT_IN.iter().any(|word| pair[0].is(word))
-    };
-    let is_qualified_call =
-        |three: &[Token<'_>]| matches!(three, [Token::Symbol('.'), _, Token::Symbol('(')]);
-    at.contains(&["SELECT", "TABLE"])
-        || at.0.windows(2).any(is_call)
-        || at.0.windows(3).any(is_qualified_call)
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Handles query events: transaction control, DDL and statement-format writes.
 
 use kingbus_binlog::event::Query;
-use kingbus_schema::{Ddl, Statement, service_tables};
+use kingbus_schema::{Ddl, Name, Statement, fold_case, service_tables, target, tool_tables};
 
 use super::decoder::{Decoder, Pending, Purpose};
 use super::{Unreadable, ddl};
@@ -54,23 +54,51 @@ impl Decoder {
             StatementKind::Change if self.is_service_write(&statement) => {
                 self.end_unless_block(out)
             }
-            // It may change any table, whatever its default database is.
             StatementKind::Change => {
                 self.report_statement(accessed_databases(query));
-                let scope = &self.tables.scope;
-                match scope.privileges.is_all() && !scope.filter.has_exclusions() {
-                    true => self.lines.put(
-                        out,
-                        Op::Statement,
-                        &statement.database,
-                        Some(&statement.text),
-                    ),
-                    false => self.lines.put(out, Op::Statement, "", None),
-                }
+                self.put_statement(&statement, out);
                 self.end_unless_block(out);
             }
         }
         Ok(())
+    }
+
+    /// It may change any table, whatever its default database is. Only a scan tells the likely ones apart.
+    fn put_statement(&mut self, statement: &Statement<'_>, out: &mut Vec<u8>) {
+        let target = self
+            .lines
+            .scanner
+            .as_ref()
+            .and_then(|_| target::only(statement));
+        if let Some(mut name) = target {
+            if self.folds_case {
+                name = (fold_case(&name.0), fold_case(&name.1));
+            }
+            let is_unrelated = self.is_unrelated(&name);
+            let scanner = self.lines.scanner.as_mut().expect("it is a scan");
+            if is_unrelated {
+                return scanner.unrelated_statement(out, &self.lines.transaction, &name);
+            }
+            scanner.statement_target(&name);
+        }
+        let scope = &self.tables.scope;
+        if scope.privileges.is_all() && !scope.filter.has_exclusions() {
+            let text = Some(&*statement.text);
+            self.lines
+                .put(out, Op::Statement, &statement.database, text);
+        } else {
+            self.lines.put(out, Op::Statement, "", None);
+        }
+    }
+
+    /// Triggers and foreign keys rarely lead to another database.
+    fn is_unrelated(&self, name: &Name) -> bool {
+        let filter = &self.tables.scope.filter;
+        let (definition, _) = self.schema.at(name, self.scn().number());
+        let columns = definition.iter().flat_map(|known| &known.columns);
+        !filter.wants_some_of(&name.0)
+            || filter.single_table().as_ref() != Some(name)
+                && tool_tables::contains(name, columns.map(|column| &*column.name))
     }
 
     fn is_service_write(&self, statement: &Statement<'_>) -> bool {

@@ -1,0 +1,16 @@
+//! Recognizes the tables in which checksum, heartbeat and online schema change tools keep their own state.
+
+use crate::Name;
+use crate::filter::shadow;
+
+/// The default database of Percona Toolkit.
+const TOOLKIT_DATABASE: &str = "percona";
+
+/// The tables of pt-table-checksum and pt-heartbeat can have any name. Each has one of these columns.
+const TELLING_COLUMNS: [&str; 3] = ["this_crc", "exec_master_log_pos", "exec_source_log_pos"];
+
+pub fn contains<'a>((database, table): &Name, mut columns: impl Iterator<Item = &'a str>) -> bool {
+    database == TOOLKIT_DATABASE
+        || shadow::originals(table).next().is_some()
+        || columns.any(|column| TELLING_COLUMNS.contains(&column))
+}
