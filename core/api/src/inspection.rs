@@ -16,6 +16,34 @@ pub struct Top {
     pub tables: Vec<TableChanges>,
     /// The latest transactions whose effect cannot be counted, such as DDL and statement-format writes.
     pub uncounted: Vec<TopTransaction>,
+    /// The connections to the source that changed the most rows, busiest first.
+    #[serde(default)]
+    pub connections: Vec<TopConnection>,
+    /// How many statement-format writes to unrelated tables, such as a checksum tool's, were left out.
+    #[serde(default)]
+    pub unrelated_statements: u64,
+}
+
+/// What one connection to the source changed.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct TopConnection {
+    /// Its ID, as in `SHOW PROCESSLIST`.
+    pub connection: u32,
+    /// The number of its transactions that changed rows.
+    pub transactions: u64,
+    /// The number of row changes.
+    pub rows: u64,
+    /// The first of those transactions.
+    pub first_scn: Scn,
+    /// Its commit time.
+    pub first_at: String,
+    /// The last of them.
+    pub last_scn: Scn,
+    /// Its commit time.
+    pub last_at: String,
+    /// The changes of the first 16 tables that it wrote.
+    pub tables: Vec<TableChanges>,
 }
 
 /// A transaction and what it changed.
@@ -28,6 +56,8 @@ pub struct TopTransaction {
     pub gtid: String,
     /// Its commit time.
     pub at: String,
+    /// The ID of its connection to the source. Null unless the binlog has it.
+    pub connection: Option<u32>,
     /// The number of row changes.
     pub rows: u64,
     /// The changes by table.
@@ -56,6 +86,12 @@ impl TableChanges {
     pub fn rows(&self) -> u64 {
         self.inserts + self.updates + self.deletes
     }
+
+    pub fn add(&mut self, other: &TableChanges) {
+        self.inserts += other.inserts;
+        self.updates += other.updates;
+        self.deletes += other.deletes;
+    }
 }
 
 /// Values by column name, exactly as the change stream writes them.
@@ -74,6 +110,9 @@ pub struct RowHistory {
     pub first_scn: Scn,
     /// Whether older changes, or further keys of the row, were left out.
     pub truncated: bool,
+    /// How many statement-format writes to unrelated tables, such as a checksum tool's, were left out.
+    #[serde(default)]
+    pub unrelated_statements: u64,
     /// Whether the row index was used.
     pub indexed: bool,
     /// The row at the requested time.
@@ -93,6 +132,8 @@ pub struct RowChange {
     pub gtid: String,
     /// Its commit time.
     pub at: String,
+    /// The ID of its connection to the source. Null unless the binlog has it.
+    pub connection: Option<u32>,
     /// `insert`, `update` or `delete`; otherwise `ddl`, `truncate`, `statement`, `rollback`, `incident` or
     /// `unreadable`.
     pub op: String,

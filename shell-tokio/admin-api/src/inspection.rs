@@ -38,6 +38,8 @@ pub struct HistoryQuery {
     pub until: Option<String>,
     /// Also return the row as it was at this time, or after this SCN or GTID.
     pub as_of: Option<String>,
+    /// Leave out the changes of other connections to the source.
+    pub connection: Option<u32>,
     /// Scan the binlog even if the row index has the table.
     #[serde(default)]
     pub scan: bool,

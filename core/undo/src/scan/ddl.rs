@@ -23,6 +23,32 @@ pub(super) fn drops_all_rows(text: &str) -> bool {
     })
 }
 
+/// Whether a statement leaves all tables and rows as they were.
+pub(crate) fn changes_no_data(text: &str) -> bool {
+    starts_with_any(
+        text,
+        &[
+            "ANALYZE",
+            "OPTIMIZE",
+            "FLUSH",
+            "CREATE DATABASE IF NOT EXISTS",
+        ],
+    )
+}
+
+/// Whether a statement starts with one of these sequences of keywords.
+pub(crate) fn starts_with_any(text: &str, choices: &[&str]) -> bool {
+    let statement = Statement {
+        text: text.into(),
+        ..Statement::default()
+    };
+    choices.iter().any(|words| {
+        let mut tokens = statement.scan();
+        let mut words = words.split(' ');
+        words.all(|word| tokens.next().is_some_and(|token| token.is(word)))
+    })
+}
+
 /// Tries both flavors, because they differ in which comments they execute.
 fn parses_as(text: &str, is_wanted: fn(&Ddl<'_>) -> bool) -> bool {
     [Flavor::MySql, Flavor::MariaDb].into_iter().any(|flavor| {

@@ -1,7 +1,7 @@
 //! Finds the changes of one key.
 //!
-//! A line is `H[ordinal, had_key, has_key, change, empties_table]`, or `K"text"` if the key does not
-//! fit the table.
+//! A line is `H[ordinal, had_key, has_key, change, empties_table]`, `K"text"` if the key does not fit the
+//! table, or `S` for a statement-format write to an unrelated table.
 
 use kingbus_cdc::line::{Op, Transaction};
 use kingbus_cdc::scanner::Scanner;
@@ -10,7 +10,7 @@ use kingbus_rows::Format;
 use kingbus_rows::image::Cell;
 use kingbus_rows::key::RowKey;
 use kingbus_rows::row::Row;
-use kingbus_rows::text::{close, put_string, put_text};
+use kingbus_rows::text::{close, put_number, put_string, put_text};
 use kingbus_schema::Name;
 
 use super::ddl::drops_all_rows;
@@ -49,6 +49,9 @@ impl Finder {
         );
         put_string(out, "gtid", &of.gtid_text());
         put_string(out, "at", &of.time_text());
+        if let Some(id) = of.connection {
+            put_number(out, "connection", id.into());
+        }
     }
 
     fn gap(&mut self, out: &mut Vec<u8>, of: &Transaction, op: Op, text: Option<&str>) {
@@ -129,6 +132,10 @@ impl Scanner for Finder {
         }
         close(out, b']');
         out.extend_from_slice(b"},false]\n");
+    }
+
+    fn unrelated_statement(&mut self, out: &mut Vec<u8>, _: &Transaction, _: &Name) {
+        out.extend_from_slice(b"S\n");
     }
 
     fn other(

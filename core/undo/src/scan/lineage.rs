@@ -12,7 +12,7 @@ use super::{stream_line, tagged};
 /// Without the row index, each key takes a scan.
 const KEYS_MAX: usize = 32;
 
-/// Of each key's changes, the newest ones up to this size are kept.
+/// Of each key's changes, the newest ones up to this size are kept. Events without a row go first.
 const LINES_BYTES_MAX: usize = 4 << 20;
 
 /// A transaction's number, and an event's ordinal in it.
@@ -49,6 +49,7 @@ pub struct Lineage {
     history: BTreeMap<Place, Event>,
     mismatch: Option<String>,
     truncated: bool,
+    unrelated_statements: u64,
 }
 
 impl Lineage {
@@ -61,6 +62,7 @@ impl Lineage {
             history: BTreeMap::new(),
             mismatch: None,
             truncated: false,
+            unrelated_statements: 0,
         }
     }
 
@@ -83,13 +85,13 @@ impl Lineage {
     pub fn take(&mut self, line: &[u8]) -> Result<(), Refusal> {
         if line.starts_with(b"K") {
             self.mismatch = Some(tagged(line)?);
+        } else if line == b"S" {
+            self.unrelated_statements += u64::from(self.searched == 0);
         } else if stream_line(line)?.is_none() {
             let (ordinal, had_key, has_key, change, empties_table): (_, _, _, RowChange, _) =
                 tagged(line)?;
-            while self.events_bytes > LINES_BYTES_MAX
-                && let Some(oldest) = self.events.pop_front()
-            {
-                (self.events_bytes, self.truncated) = (self.events_bytes - oldest.bytes, true);
+            if self.events_bytes > LINES_BYTES_MAX {
+                self.shrink();
             }
             self.events_bytes += line.len();
             self.events.push_back(Event {
@@ -102,6 +104,25 @@ impl Lineage {
             });
         }
         Ok(())
+    }
+
+    /// Drops a quarter of the events' bytes. Of consecutive statements, the first stays to mark the gap.
+    fn shrink(&mut self) {
+        const KEPT_BYTES: usize = LINES_BYTES_MAX / 4 * 3;
+        self.truncated = true;
+        let mut follows_gap = false;
+        self.events.retain(|event| {
+            let is_gap = !event.is_row() && !event.empties_table;
+            let is_repeated = std::mem::replace(&mut follows_gap, is_gap) && is_gap;
+            let is_dropped = is_repeated && self.events_bytes > KEPT_BYTES;
+            self.events_bytes -= if is_dropped { event.bytes } else { 0 };
+            !is_dropped
+        });
+        while self.events_bytes > KEPT_BYTES
+            && let Some(oldest) = self.events.pop_front()
+        {
+            self.events_bytes -= oldest.bytes;
+        }
     }
 
     /// Ends the search for the current key, and queues the keys that the row came from or moved to.
@@ -146,6 +167,7 @@ impl Lineage {
         Ok(RowHistory {
             as_of: as_of.map(state),
             changes: events.into_iter().map(|event| event.change).collect(),
+            unrelated_statements: self.unrelated_statements,
             truncated: self.truncated || !self.searches.is_empty(),
             ..RowHistory::default()
         })
@@ -217,4 +239,24 @@ fn state((earlier, later): (&[Event], &[Event])) -> RowState {
             .iter()
             .any(|event| !event.is_row() || event.change.text.is_some()),
     }
+}
+
+#[test]
+fn statements_do_not_displace_a_row() {
+    let mut lineage = Lineage::new("7".parse().unwrap());
+    let line = |scn: u64, has_key: bool, rest: &str| {
+        format!(r#"H[1,{has_key},{has_key},{{"scn":{scn},"gtid":"","at":"",{rest}}},false]"#)
+    };
+    let update = line(1, true, r#""op":"update","key":{"id":7}"#);
+    lineage.take(update.as_bytes()).unwrap();
+    let statement = format!(r#""op":"statement","text":"{}""#, "x".repeat(1_000));
+    for scn in 2..10_000 {
+        lineage
+            .take(line(scn, false, &statement).as_bytes())
+            .unwrap();
+    }
+    lineage.end_search();
+    let history = lineage.finish(None).unwrap();
+    assert!(history.truncated && history.changes.len() < 5_000);
+    assert_eq!(history.changes[0].op, "update");
 }

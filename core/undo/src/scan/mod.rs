@@ -3,6 +3,7 @@
 //!
 //! A scan writes lines of its own. Those of the stream, its heartbeats and its error, start with `{`.
 
+mod connections;
 mod ddl;
 mod history;
 pub mod index;
@@ -16,10 +17,11 @@ use kingbus_binlog::scn::Scn;
 use kingbus_cdc::StreamOptions;
 use kingbus_cdc::scanner::{NewScanner, STATEMENT_BYTES_SHOWN, Scanner};
 use kingbus_rows::key::RowKey;
-use kingbus_schema::Name;
+use kingbus_rows::table_map::Table;
+use kingbus_schema::{Name, tool_tables};
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::ddl::drops_database;
+pub(crate) use self::ddl::{changes_no_data, drops_database, starts_with_any};
 pub use self::lineage::Lineage;
 
 #[derive(Clone, Debug)]
@@ -115,6 +117,11 @@ pub(crate) fn put_tagged(out: &mut Vec<u8>, tag: u8, value: &impl Serialize) {
     out.push(tag);
     serde_json::to_writer(&mut *out, value).expect("it has only strings, numbers and lists");
     out.push(b'\n');
+}
+
+pub(crate) fn is_tool_table(table: &Table) -> bool {
+    let columns = table.columns.iter().map(|column| &*column.name);
+    tool_tables::contains(&(table.database.clone(), table.name.clone()), columns)
 }
 
 pub(crate) fn malformed() -> Refusal {

@@ -1,4 +1,4 @@
-//! Counts row changes by transaction and by table.
+//! Counts row changes by transaction, by table and by connection.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -9,9 +9,10 @@ use kingbus_cdc::line::{Op, Transaction};
 use kingbus_cdc::scanner::{STATEMENT_BYTES_SHOWN, Scanner};
 use kingbus_cdc::table_cache::SelectedTable;
 use kingbus_rows::image::Cell;
-use kingbus_schema::Name;
+use kingbus_schema::{Name, tool_tables};
 
-use super::{drops_database, put_tagged, shortened};
+use super::connections::Connections;
+use super::{changes_no_data, drops_database, is_tool_table, put_tagged, shortened};
 
 /// Beyond this many tables, the less busy half is forgotten.
 const TABLES_MAX: usize = 100_000;
@@ -21,7 +22,10 @@ pub(super) struct Counter {
     limit: usize,
     top: Top,
     tables: BTreeMap<Name, TableChanges>,
+    connections: Connections,
     current: Vec<TableChanges>,
+    /// Whether the transaction has written any table but a tool's own.
+    has_user_rows: bool,
     /// The current statement and the transaction's largest one, each after its row count.
     statement: (u64, Vec<u8>),
     largest: (u64, Vec<u8>),
@@ -58,12 +62,14 @@ impl Scanner for Counter {
         before: &[Cell<'_>],
         after: &[Cell<'_>],
     ) {
-        let (database, table) = (&table.logged.database, &table.logged.name);
+        let logged = &table.logged;
+        let (database, table) = (&logged.database, &logged.name);
         let known = self
             .current
             .iter()
             .rposition(|one| one.table == *table && one.database == *database);
         let at = known.unwrap_or_else(|| {
+            self.has_user_rows |= !is_tool_table(logged);
             self.current.push(TableChanges {
                 database: database.clone(),
                 table: table.clone(),
@@ -88,8 +94,14 @@ impl Scanner for Counter {
         text: Option<&str>,
     ) {
         let all = &mut self.top.uncounted;
-        let is_harmless =
-            op == Op::Rollback || op == Op::Ddl && name.1.is_none() && !drops_database(text);
+        let is_harmless = match (op, name) {
+            (Op::Ddl, _) if text.is_some_and(changes_no_data) => true,
+            (Op::Ddl, (_, None)) => !drops_database(text),
+            (Op::Ddl, (database, Some(table))) => {
+                tool_tables::contains(&(database.into(), table.into()), [].into_iter())
+            }
+            (op, _) => op == Op::Rollback,
+        };
         if !is_harmless && all.first().is_none_or(|last| last.scn.0 != of.scn) {
             all.insert(
                 0,
@@ -102,6 +114,10 @@ impl Scanner for Counter {
         }
     }
 
+    fn unrelated_statement(&mut self, _: &mut Vec<u8>, _: &Transaction, _: &Name) {
+        self.top.unrelated_statements += 1;
+    }
+
     fn end(&mut self, _: &mut Vec<u8>, of: &Transaction) {
         self.statement(&[]);
         let (mut tables, (_, text)) = (
@@ -109,25 +125,24 @@ impl Scanner for Counter {
             std::mem::take(&mut self.largest),
         );
         for one in &tables {
-            let add = |sum: &mut TableChanges| {
-                sum.inserts += one.inserts;
-                sum.updates += one.updates;
-                sum.deletes += one.deletes;
-            };
             self.tables
                 .entry((one.database.clone(), one.table.clone()))
-                .and_modify(add)
+                .and_modify(|sum| sum.add(one))
                 .or_insert_with(|| one.clone());
         }
         if self.tables.len() > TABLES_MAX {
             self.tables = self.take_busiest(TABLES_MAX / 2).into_iter().collect();
         }
+        if !std::mem::take(&mut self.has_user_rows) {
+            return;
+        }
+        self.connections.add(of, &tables);
         let rows = tables.iter().map(TableChanges::rows).sum();
         let rank = self
             .top
             .transactions
             .partition_point(|one| one.rows >= rows);
-        if rows > 0 && rank < self.limit {
+        if rank < self.limit {
             tables.sort_by_key(|table| Reverse(table.rows()));
             let statement = (!text.is_empty()).then(|| String::from_utf8_lossy(&text).into_owned());
             self.top.transactions.insert(
@@ -149,6 +164,7 @@ impl Scanner for Counter {
             .into_iter()
             .map(|(_, table)| table)
             .collect();
+        self.top.connections = self.connections.busiest(self.limit);
         put_tagged(out, b'T', &self.top);
     }
 }
@@ -158,6 +174,7 @@ fn described(transaction: &Transaction) -> TopTransaction {
         scn: Scn(transaction.scn),
         gtid: transaction.gtid_text(),
         at: transaction.time_text(),
+        connection: transaction.connection,
         ..TopTransaction::default()
     }
 }

@@ -9,6 +9,7 @@ use kingbus_api::inspection::{RowChange, RowHistory, RowState, Values};
 use kingbus_base::text::printable;
 use kingbus_platform::config::units::bytes;
 
+use super::top::{by_connection, unrelated};
 use crate::client::node_args::NodeArgs;
 use crate::client::note;
 use crate::terminal::output::{Incomplete, is_json, message, response, show};
@@ -35,6 +36,9 @@ pub(crate) struct HistoryArgs {
     /// Show the row as it was at this time, or after this SCN or GTID
     #[arg(long, alias = "at", value_name = "POSITION")]
     as_of: Option<String>,
+    /// Leave out the changes of other connections to the source
+    #[arg(long, value_name = "ID", conflicts_with = "as_of")]
+    connection: Option<u32>,
     /// Scan the binlog even if the row index has the table
     #[arg(long)]
     scan: bool,
@@ -64,6 +68,7 @@ impl HistoryArgs {
             since: self.since,
             until: self.until,
             as_of: self.as_of,
+            connection: self.connection,
             scan: self.scan,
         });
         // A generic JSON value would round long numbers.
@@ -77,9 +82,14 @@ impl HistoryArgs {
         if let Some(stale) = &history.stale {
             note(&format!("warning: {}", printable(stale)));
         }
+        if history.unrelated_statements > 0 {
+            note(&unrelated(history.unrelated_statements));
+        }
+        let by = self.connection.map(|id| format!(" by connection {id}"));
         let nothing = format!(
-            "No change of this row is in the binlog from SCN {} on. Table and key must match exactly, \
+            "No change of this row{} is in the binlog from SCN {} on. Table and key must match exactly, \
              including case. --since earliest also searches the archive.",
+            by.unwrap_or_default(),
             history.first_scn
         );
         let is_listing = history.as_of.is_none();
@@ -149,7 +159,8 @@ fn change(change: &RowChange) -> String {
         .chain(change.text.clone())
         .map(|line| format!("    {}\n", printable(&line)))
         .collect();
-    format!("{}  {}  {}\n{lines}", change.at, change.gtid, change.op)
+    let (RowChange { at, gtid, op, .. }, by) = (change, by_connection(change.connection));
+    format!("{at}  {gtid}  {op}{by}\n{lines}")
 }
 
 impl RowIndexCommand {

@@ -4,7 +4,7 @@ use anyhow::Result;
 use clap::Args;
 use kingbus_admin_api::endpoints;
 use kingbus_admin_api::inspection::TopQuery;
-use kingbus_api::inspection::{TableChanges, Top, TopTransaction};
+use kingbus_api::inspection::{TableChanges, Top, TopConnection, TopTransaction};
 use kingbus_base::text::printable;
 
 use crate::client::node_args::NodeArgs;
@@ -49,6 +49,8 @@ fn text(
         transactions,
         tables,
         uncounted,
+        connections,
+        unrelated_statements,
     }: Top,
 ) -> String {
     let mut text = "No rows changed in this range.\n".to_owned();
@@ -70,48 +72,76 @@ fn text(
             transactions.iter().map(transaction).collect::<String>()
         );
     }
+    if !connections.is_empty() {
+        text += "\nBusiest connections:\n";
+        text.extend(connections.iter().map(connection));
+    }
     if !uncounted.is_empty() {
         text += "\nLatest DDL and other changes without rows:\n";
         text.extend(uncounted.iter().map(transaction));
     }
+    if unrelated_statements > 0 {
+        text += &format!("\n{}\n", unrelated(unrelated_statements));
+    }
     text
 }
 
+pub(super) fn unrelated(count: u64) -> String {
+    format!("Left out {count} statement-format write(s) to unrelated tables.")
+}
+
+pub(super) fn by_connection(id: Option<u32>) -> String {
+    id.map(|id| format!("  connection {id}"))
+        .unwrap_or_default()
+}
+
 fn transaction(one: &TopTransaction) -> String {
-    let tables = one.tables.iter().take(TABLES_MAX).map(
-        |TableChanges {
-             database,
-             table,
-             inserts,
-             updates,
-             deletes,
-         }| {
-            let counts = [
-                (inserts, "inserted"),
-                (updates, "updated"),
-                (deletes, "deleted"),
-            ]
-            .into_iter()
-            .filter(|(count, _)| **count > 0);
-            format!(
-                "{database}.{table}: {}",
-                counts
-                    .map(|(count, verb)| format!("{count} {verb}"))
-                    .collect::<Vec<_>>()
-                    .join(", ")
-            )
-        },
-    );
-    let more = (one.tables.len() > TABLES_MAX)
-        .then(|| format!("and {} more tables", one.tables.len() - TABLES_MAX));
     let statement = one
         .statement
         .as_ref()
         .map(|text| text.replace(['\n', '\r', '\t'], " "));
-    let lines: String = tables
-        .chain(more)
-        .chain(statement)
+    format!(
+        "{}  {}  SCN {}{}\n{}",
+        one.at,
+        one.gtid,
+        one.scn,
+        by_connection(one.connection),
+        details(&one.tables, statement)
+    )
+}
+
+fn connection(one: &TopConnection) -> String {
+    let command = format!(
+        "kingbus undo --connection {} --since scn:{} --until scn:{}",
+        one.connection, one.first_scn, one.last_scn
+    );
+    format!(
+        "connection {}  {} row(s) in {} transaction(s), from {} to {}\n{}",
+        one.connection,
+        one.rows,
+        one.transactions,
+        one.first_at,
+        one.last_at,
+        details(&one.tables, Some(command))
+    )
+}
+
+/// Returns an indented line for each table, and then the last line.
+fn details(tables: &[TableChanges], last: Option<String>) -> String {
+    let shown = tables.iter().take(TABLES_MAX).map(|one| {
+        let counts = [
+            (one.inserts, "inserted"),
+            (one.updates, "updated"),
+            (one.deletes, "deleted"),
+        ];
+        let counts = counts.iter().filter(|(count, _)| *count > 0);
+        let counts = Vec::from_iter(counts.map(|(count, verb)| format!("{count} {verb}")));
+        format!("{}.{}: {}", one.database, one.table, counts.join(", "))
+    });
+    let more = (tables.len() > TABLES_MAX)
+        .then(|| format!("and {} more tables", tables.len() - TABLES_MAX));
+    let lines = shown.chain(more).chain(last);
+    lines
         .map(|line| format!("    {}\n", printable(&line)))
-        .collect();
-    format!("{}  {}  SCN {}\n{lines}", one.at, one.gtid, one.scn)
+        .collect()
 }

@@ -75,6 +75,7 @@ function historyView({ changes, truncated, stale, as_of: state }, onUndo) {
       ['Committed', ({ at }) => dateTime(at), 'nowrap'],
       ['Operation', operationBadge],
       ['Change', (change) => mono(details(change)), 'wide'],
+      ['Connection', ({ connection }) => String(connection ?? ''), 'nowrap'],
       ['GTID', gtidLink, 'nowrap'],
       ['Action', (change) => change.key && button('Undo SQL', () => onUndo(change)), 'nowrap'],
     ], 'The searched binlog has no change of this row.'),

@@ -87,7 +87,11 @@ pub(crate) async fn history(
     let privileges = privileges.map(|one| one.0).unwrap_or_default();
     super::changes::check_privileges(&filter, &privileges, folds_case)?;
     let mut lineage = Lineage::new(query.key.parse()?);
-    let stale = super::freshness::check_for_reader(&streams).await?;
+    let stale = if privileges.is_all() {
+        super::freshness::check(&streams).await?.stale
+    } else {
+        super::freshness::check_for_reader(&streams).await?
+    };
     let wanted = range(&streams, query.since.as_deref(), query.until.as_deref()).await?;
     let as_of = match &query.as_of {
         Some(text) => Some(last(&streams, "as_of", text).await?),
@@ -144,6 +148,10 @@ pub(crate) async fn history(
         lineage.end_search();
     }
     let mut history = lineage.finish(as_of.map(Scn))?;
+    if let Some(wanted) = query.connection {
+        let changes = &mut history.changes;
+        changes.retain(|change| change.connection.is_none_or(|id| id == wanted));
+    }
     if let Some(state) = &mut history.as_of {
         let known = port.tables(filter, privileges).await.unwrap_or_default();
         state.uncertain |= known.iter().any(|table| table.unlogged_cascades);
