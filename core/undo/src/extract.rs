@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kingbus_binlog::scn::Scn;
-use kingbus_cdc::line::{Op, Transaction};
+use kingbus_cdc::line::{CONNECTION_UNKNOWN, Op, Transaction};
 use kingbus_cdc::scanner::Scanner;
 use kingbus_cdc::table_cache::SelectedTable;
 use kingbus_rows::error::KeyError;
@@ -12,13 +12,19 @@ use kingbus_rows::key::{NAMES_UNKNOWN, RowKey};
 use kingbus_rows::sql;
 use kingbus_rows::table_map::{Column, Kind, MetadataLevel, Table};
 use kingbus_rows::text::put_unsigned;
+use kingbus_schema::{Name, tool_tables};
 
 use super::{Detail, Obstacle, Operation, Scope};
-use crate::line::{Class, Flags, LoggedTable, Type};
-use crate::scan::{drops_database, put_tagged, shortened};
+use crate::line::{Class, Flags, LoggedCascade, LoggedTable, Note, NoteKind, Type};
+use crate::scan::{
+    changes_no_data, drops_database, is_tool_table, put_tagged, shortened, starts_with_any,
+};
 
 /// Bounds the tables of one undo, and the cache of them.
 const TABLES_MAX: usize = 10_000;
+
+/// How many tables are named as omitted or lost.
+const NOTES_MAX: usize = 200;
 
 /// An unchanged value is sent for foreign keys and generated columns, up to the length of an index key.
 const UNCHANGED_BYTES_MAX: usize = 3_072;
@@ -67,6 +73,13 @@ pub(crate) struct Extractor {
     has_rows: bool,
     /// The obstacles of the current transaction.
     reported: BTreeSet<Obstacle>,
+    noted: BTreeSet<(NoteKind, Name)>,
+    /// The serial of the last rows' table, and whether it is a tool's.
+    last_table: (u64, bool),
+    /// That of the next statement-format write.
+    statement_target: Option<Name>,
+    /// Whether the transaction's DDL names tables that no earlier state has.
+    adds_names: bool,
 }
 
 impl Extractor {
@@ -82,6 +95,10 @@ impl Extractor {
             is_wanted: false,
             has_rows: false,
             reported: BTreeSet::new(),
+            noted: BTreeSet::new(),
+            last_table: (0, false),
+            statement_target: None,
+            adds_names: false,
         }
     }
 
@@ -93,6 +110,36 @@ impl Extractor {
                 &(obstacle, format!("{}: {}", of.gtid_text(), shortened(text))),
             );
         }
+    }
+
+    fn note(&mut self, out: &mut Vec<u8>, of: &Transaction, op: NoteKind, table: Name) {
+        if self.noted.len() < NOTES_MAX && self.noted.insert((op, table.clone())) {
+            let note = Note {
+                scn: of.scn,
+                op,
+                table,
+            };
+            serde_json::to_writer(&mut *out, &note).expect("it has only strings and numbers");
+            out.push(b'\n');
+        }
+    }
+
+    fn wants(&self, transaction: &Transaction) -> bool {
+        self.is_wanted && !transaction.is_of_other(self.scope.connection)
+    }
+
+    /// Whether the rows of a table are left out.
+    fn omits(&mut self, out: &mut Vec<u8>, of: &Transaction, selected: &SelectedTable) -> bool {
+        if self.last_table.0 != selected.serial {
+            let table = &selected.logged;
+            let omits = !self.scope.has_tool_tables && is_tool_table(table);
+            self.last_table = (selected.serial, omits);
+            if omits {
+                let name = (table.database.clone(), table.name.clone());
+                self.note(out, of, NoteKind::Omitted, name);
+            }
+        }
+        self.last_table.1
     }
 
     fn extract(
@@ -202,7 +249,7 @@ impl Extractor {
             return Err(Box::new(ExtractError::TooManyTables));
         }
         let next = self.tables.len() as u64;
-        let logged = describe(selected.visible(), flags, variant.2.clone());
+        let logged = describe(selected, flags, variant.2.clone());
         let index = *self.tables.entry(logged).or_insert_with_key(|logged| {
             put_tagged(out, b'T', logged);
             next
@@ -252,6 +299,7 @@ impl Scanner for Extractor {
                 .as_ref()
                 .is_none_or(|all| transaction.gtid.is_some_and(|gtid| all.contains(&gtid)));
         self.reported.clear();
+        self.adds_names = false;
     }
 
     fn wants_rows(&self) -> bool {
@@ -278,10 +326,16 @@ impl Scanner for Extractor {
             (_, []) => (Operation::Delete, b'D'),
             _ => (Operation::Update, b'U'),
         };
-        if (self.scope.operations.is_empty() || self.scope.operations.contains(&operation))
-            && let Err(text) = self.extract(out, table, tag, before, after)
-        {
+        let operations = &self.scope.operations;
+        let has_operation = operations.is_empty() || operations.contains(&operation);
+        if !has_operation || !self.wants(of) || self.omits(out, of, table) {
+            return;
+        }
+        if self.scope.connection != of.connection && self.scope.connection.is_some() {
+            self.report(out, of, Obstacle::Unreadable, CONNECTION_UNKNOWN);
+        } else if let Err(text) = self.extract(out, table, tag, before, after) {
             let Table { database, name, .. } = &table.logged;
+            self.note(out, of, NoteKind::Lost, (database.clone(), name.clone()));
             self.report(
                 out,
                 of,
@@ -299,6 +353,10 @@ impl Scanner for Extractor {
         (database, table): (&str, Option<&str>),
         text: Option<&str>,
     ) {
+        let target = self.statement_target.take();
+        if op == Op::Ddl && text.is_some_and(changes_no_data) {
+            return;
+        }
         let fallback = format!("DDL on {database}.{}", table.unwrap_or("*"));
         let shown = text.unwrap_or(&fallback);
         let is_affected = |known: &LoggedTable| {
@@ -308,8 +366,19 @@ impl Scanner for Extractor {
         if matches!(op, Op::Ddl | Op::Truncate) && self.tables.keys().any(is_affected) {
             self.report(out, of, Obstacle::ChangedTables, shown);
         }
+        if !self.wants(of) {
+            return;
+        }
+        self.adds_names |= text.is_some_and(|text| starts_with_any(text, &["CREATE", "RENAME"]));
+        let named = table.map(|table| (database.to_owned(), table.to_owned()));
+        if let Some(name) = named.or(target) {
+            if !self.scope.has_tool_tables && tool_tables::contains(&name, [].into_iter()) {
+                return self.note(out, of, NoteKind::Omitted, name);
+            } else if !self.adds_names {
+                self.note(out, of, NoteKind::Lost, name);
+            }
+        }
         match op {
-            _ if !self.is_wanted => {}
             // The rest of an account statement may be a password hash.
             Op::Ddl if table.is_none() => self.report(
                 out,
@@ -329,6 +398,16 @@ impl Scanner for Extractor {
             ),
             Op::Incident | Op::Unreadable => self.report(out, of, Obstacle::Unreadable, shown),
             Op::XaCommit | Op::XaRollback => {}
+        }
+    }
+
+    fn statement_target(&mut self, table: &Name) {
+        self.statement_target = Some(table.clone());
+    }
+
+    fn unrelated_statement(&mut self, out: &mut Vec<u8>, of: &Transaction, table: &Name) {
+        if self.wants(of) {
+            self.note(out, of, NoteKind::Omitted, table.clone());
         }
     }
 
@@ -390,7 +469,13 @@ fn put_cell(
     Some(())
 }
 
-fn describe(table: &Table, flags: Flags, absent: Vec<usize>) -> LoggedTable {
+fn describe(selected: &SelectedTable, flags: Flags, absent: Vec<usize>) -> LoggedTable {
+    let table = selected.visible();
+    let cascades = selected.cascades.iter().map(|cascade| LoggedCascade {
+        table: cascade.table.clone(),
+        on_delete: cascade.on_delete,
+        on_update: cascade.on_update.clone().unwrap_or_default(),
+    });
     let class = |kind| match kind {
         Kind::Text(_) | Kind::Char(_) | Kind::Geometry(_) | Kind::Vector(_) => Class::Bytes,
         Kind::Enum(_) | Kind::Set(_) => Class::Members,
@@ -410,6 +495,7 @@ fn describe(table: &Table, flags: Flags, absent: Vec<usize>) -> LoggedTable {
         types: table.columns.iter().map(value_type).collect(),
         flags: Some(flags),
         absent,
+        cascades: cascades.collect(),
     }
 }
 

@@ -32,6 +32,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::extract::Extractor;
 pub use self::facts::{add_facts, statements_for_facts};
 pub use self::order::CascadeOrder;
+pub use self::plan::column_name::ColumnName;
 pub use self::plan::{Plan, Planner};
 pub use self::script::{Script, Statement, Statements};
 pub use self::server::ServerState;
@@ -46,6 +47,10 @@ pub struct Scope {
     /// Empty for all.
     pub operations: Vec<Operation>,
     pub keys: Vec<RowKey>,
+    /// Only the transactions of this connection to the source.
+    pub connection: Option<u32>,
+    /// Whether the tables of checksum, heartbeat and schema change tools count.
+    pub has_tool_tables: bool,
     pub detail: Detail,
 }
 
@@ -67,6 +72,10 @@ pub struct Options {
     pub ignored: Vec<Obstacle>,
     /// The zone for what the server computes or converts, instead of its default.
     pub time_zone: Option<String>,
+    /// The columns whose later changes are no conflict, and are kept.
+    pub exempt_columns: Vec<ColumnName>,
+    /// Whether every row change is a transaction of its own.
+    pub commits_each_change: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

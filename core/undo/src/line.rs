@@ -9,6 +9,7 @@
 //! | `G` text | the end of a transaction, starting with its GTID and a comma |
 //! | `K` JSON | a requested key that no row has |
 //! | `E` JSON | the end of the scan, with its range |
+//! | `{` | a [`Note`], or a line of the stream. A command ignores those that it does not know |
 //! | `W` JSON | added by the command: the token of a parent that was removed before the preceding row |
 //!
 //! An update has two literals for each column. The second is empty if the value is unchanged. The first may
@@ -33,6 +34,34 @@ pub(crate) struct LoggedTable {
     /// The columns that the row images lack.
     #[serde(default)]
     pub(crate) absent: Vec<usize>,
+    /// The foreign key actions that these rows could trigger at the time, as far as they are known.
+    #[serde(default)]
+    pub(crate) cascades: Vec<LoggedCascade>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct LoggedCascade {
+    pub(crate) table: Name,
+    pub(crate) on_delete: bool,
+    /// The columns whose update triggers it.
+    pub(crate) on_update: Vec<usize>,
+}
+
+/// Says something about a table. It looks like a line of the stream.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Note {
+    pub(crate) scn: u64,
+    pub(crate) op: NoteKind,
+    pub(crate) table: Name,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum NoteKind {
+    /// Its selected changes are a tool's own, or unrelated statements, and are left out.
+    Omitted,
+    /// It was changed without rows that can be reversed.
+    Lost,
 }
 
 /// How the values of a column are compared.

@@ -91,11 +91,16 @@ pub struct UndoQuery {
     /// Primary keys, one per line.
     /// Default: all
     pub keys: Option<String>,
+    /// Only the transactions of this connection to the source.
+    /// Default: all
+    pub connection: Option<u32>,
     /// `stop`, `skip` or `overwrite`.
     /// Default: `stop`
     pub on_conflict: Option<String>,
     /// A list of obstacles to ignore, as for `kingbus undo --ignore`.
     pub ignore: Option<String>,
+    /// A list of columns whose later changes are no conflict, as for `kingbus undo --exempt-columns`.
+    pub exempt_columns: Option<String>,
     /// The time zone for generated columns, triggers and altered columns.
     /// Default: the server's
     pub time_zone: Option<String>,

@@ -153,7 +153,9 @@ mod tests {
             tables: text("a~.*"),
             operations: text("delete"),
             keys: text("+\n&"),
+            connection: None,
             on_conflict: None,
+            exempt_columns: None,
             ignore: None,
             time_zone: None,
         });

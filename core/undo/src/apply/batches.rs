@@ -38,6 +38,11 @@ pub struct Batches<'a> {
 pub enum StatementError {
     #[error("Conflict: {0}. See `kingbus history`, and choose --on-conflict skip or overwrite.")]
     Conflict(String),
+    #[error(
+        "Conflict: {0}. A trigger may have written that row. Leave out the tables that triggers maintain, \
+         with --tables '!DATABASE.TABLE'. Otherwise, choose --on-conflict skip or overwrite."
+    )]
+    TriggerConflict(String),
     #[error("Difference: {0}. To commit such rows and list them, add --ignore differences.")]
     Difference(String),
     #[error("{0}.")]
@@ -164,11 +169,17 @@ impl<'a> Batches<'a> {
     /// Explains the error of a statement that came after this many row changes.
     pub fn refused(&self, changes_before: u64, code: u16, message: &str) -> StatementError {
         let message = printable(message).into_owned();
+        let has_triggers = self.plan.tables().any(|table| table.may_fire_triggers);
+        let conflict = if has_triggers && self.plan.changes.len() > 1 {
+            StatementError::TriggerConflict
+        } else {
+            StatementError::Conflict
+        };
         if code == CHECK_FAILED
             && let Some(text) = message.rsplit('\'').nth(1)
         {
             return match text.split_once(": ") {
-                Some(("Conflict", rest)) => StatementError::Conflict(rest.to_owned()),
+                Some(("Conflict", rest)) => conflict(rest.to_owned()),
                 Some(("Difference", rest)) => StatementError::Difference(rest.to_owned()),
                 _ => StatementError::Check(text.to_owned()),
             };
@@ -186,7 +197,7 @@ impl<'a> Batches<'a> {
             }
         };
         if CONFLICTS.contains(&code) {
-            return StatementError::Conflict(format!("{row}: {message}"));
+            return conflict(format!("{row}: {message}"));
         }
         StatementError::Server { row, code, message }
     }

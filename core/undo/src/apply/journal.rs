@@ -82,6 +82,13 @@ impl Journal {
     }
 }
 
+impl Journal {
+    /// Whether anything may have been committed.
+    pub fn has_progress(&self) -> bool {
+        self.committed.processed > 0 || self.doubt.is_some()
+    }
+}
+
 impl Doubt {
     /// Returns whether the batch was committed, unless the witnesses contradict each other or say nothing.
     pub(super) fn is_committed(&self, results: &[String]) -> Option<bool> {

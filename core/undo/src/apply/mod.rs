@@ -337,9 +337,8 @@ fn resumed(journal: &Journal) -> State {
 
 fn check(saved: &Journal, selection: &Selection, server: &ServerState) -> Result<(), ResumeError> {
     assert_eq!(saved.request, selection.request);
-    let has_progress = saved.committed.processed > 0 || saved.doubt.is_some();
     if let Some(earlier) = &saved.server
-        && has_progress
+        && saved.has_progress()
     {
         if earlier.identity != server.identity {
             return Err(ResumeError::OtherServer(earlier.identity.clone()));

@@ -35,8 +35,20 @@ impl Caveats {
             .insert(format!("{database}.{table}"));
     }
 
-    /// Fails with all obstacles, unless they are ignored and some rows are left.
-    pub(super) fn check(&self, options: &Options, rows: u64) -> Result<(), Refusal> {
+    /// Whether some selected changes cannot be reversed from the binlog.
+    fn is_incomplete(&self) -> bool {
+        let losses = [
+            Obstacle::Ddl,
+            Obstacle::Statements,
+            Obstacle::Unreadable,
+            Obstacle::Cascades,
+        ];
+        losses.iter().any(|loss| self.obstacles.contains_key(loss))
+    }
+
+    /// Fails with all obstacles, unless they are ignored and some rows are left. `restore` says how to get
+    /// what the binlog does not have.
+    pub(super) fn check(&self, options: &Options, rows: u64, restore: &str) -> Result<(), Refusal> {
         if self
             .obstacles
             .keys()
@@ -49,17 +61,17 @@ impl Caveats {
             .keys()
             .map(|obstacle| obstacle.name())
             .collect();
-        let advice = match rows {
-            0 => "No row change is left to undo.".to_owned(),
-            _ => format!(
-                "To undo {rows} row change(s) anyway, add --ignore {}.",
-                names.join(",")
-            ),
-        };
-        Err(Refusal::rejected(format!(
-            "This cannot be undone completely.\n{}{advice}",
-            self.obstacles_text()
-        )))
+        let mut text = self.obstacles_text();
+        if self.is_incomplete() {
+            text = format!("This cannot be undone completely.\n{text}{restore}");
+        }
+        if rows > 0 {
+            let names = names.join(",");
+            text += &format!("To undo {rows} row change(s) anyway, add --ignore {names}.");
+        } else if !self.is_incomplete() {
+            text += "No row change is left to undo.";
+        }
+        Err(Refusal::rejected(text.trim_end()))
     }
 
     /// Describes the warnings, and the obstacles as ignored.
@@ -69,11 +81,12 @@ impl Caveats {
             let tables: Vec<_> = tables.iter().map(|table| printable(table)).collect();
             text += &format!("Warning for {}: {warning}\n", tables.join(", "));
         }
-        if !self.obstacles.is_empty() {
+        if self.is_incomplete() {
             text += "This undo is INCOMPLETE, because the following is ignored.\n";
-            text += &self.obstacles_text();
+        } else if !self.obstacles.is_empty() {
+            text += "The following is ignored. Each restored row is still read back.\n";
         }
-        text
+        text + &self.obstacles_text()
     }
 
     fn obstacles_text(&self) -> String {
@@ -92,14 +105,13 @@ impl Caveats {
 
 fn heading(obstacle: Obstacle) -> &'static str {
     match obstacle {
-        Obstacle::Ddl => {
-            "DDL and TRUNCATE log no rows; recover from a backup with `kingbus restore`"
-        }
-        Obstacle::Statements => "Statement-format writes log no rows; use `kingbus restore`",
+        Obstacle::Ddl => "DDL and TRUNCATE log no rows",
+        Obstacle::Statements => "Statement-format writes log no rows",
         Obstacle::Unreadable => "Some rows cannot be reversed from the binlog",
         Obstacle::Cascades => "The source did not log the rows that foreign key cascades changed",
         Obstacle::Triggers => {
-            "Triggers would fire again, and may change rows that are not selected"
+            "Triggers would fire again, and may change rows that are not selected. Leave out any table that \
+             they maintain, with --tables '!DATABASE.TABLE'"
         }
         Obstacle::ChangedTables => "Table definitions changed after these transactions",
         // Only the SQL finds these.

@@ -21,6 +21,8 @@ pub(crate) struct Column {
     pub(crate) is_auto_updated: bool,
     /// Whether it has that or may have it, so that every UPDATE must assign it.
     pub(crate) is_pinned: bool,
+    /// Whether the user has exempted it from conflicts.
+    pub(crate) is_exempt: bool,
     pub(crate) may_be_indexed: bool,
     /// The columns that a generated one depends on, directly or not.
     pub(crate) inputs: Vec<usize>,
@@ -85,6 +87,11 @@ const EXTRA: usize = 1;
 const EXPRESSION: usize = 2;
 
 impl Column {
+    /// Whether a later write may change it without a conflict.
+    pub(crate) fn may_be_newer(&self) -> bool {
+        self.is_auto_updated || self.is_exempt
+    }
+
     fn new(name: &str, class: Class, facts: &TableFacts) -> Column {
         let is_seen = !facts.columns.is_empty();
         let extra = fact(facts, name, EXTRA);
@@ -109,6 +116,7 @@ impl Column {
             is_gone: is_seen && extra.is_none(),
             is_auto_updated: has("on update"),
             is_pinned: has("on update") || !is_seen && class == Class::Timestamp,
+            is_exempt: false,
             may_be_indexed: !is_seen
                 || facts
                     .indexes

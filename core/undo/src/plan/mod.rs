@@ -2,19 +2,21 @@
 
 mod caveats;
 pub(crate) mod column;
+pub(crate) mod column_name;
 pub(crate) mod foreign_keys;
+mod remedies;
 pub(crate) mod repeats;
 pub(crate) mod table;
 mod usage;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use kingbus_api::inspection::{TableChanges, TableFacts, UndoSource};
 use kingbus_api::refusal::Refusal;
 use kingbus_base::fingerprint::Fingerprint;
 use kingbus_base::text::printable;
 use kingbus_binlog::Flavor;
-use kingbus_binlog::gtid::{GtidSet, Tsid};
+use kingbus_binlog::gtid::{Gtid, GtidSet, Tsid};
 use kingbus_schema::Name;
 
 use self::caveats::Caveats;
@@ -23,12 +25,15 @@ use self::foreign_keys::{KeyChange, Schema};
 use self::repeats::Repeats;
 use self::table::Table;
 use self::usage::Usage;
-use crate::line::{Image, Row};
+use crate::line::{Image, Note, NoteKind, Row};
 use crate::scan::{malformed, stream_line, tagged};
 use crate::{Obstacle, Options};
 
 /// Beyond this many intervals, the target is only asked for the last GTID of each server.
 const GTID_INTERVALS_MAX: usize = 1_000;
+
+const OMITTED: &str = "left out, because only a tool writes there, or only statements in a database that \
+    is not selected. To include such a table, give --tables with it alone.";
 
 /// Takes the lines of a scan, and then the facts of its tables.
 #[derive(Debug, Default)]
@@ -36,6 +41,7 @@ pub struct Planner {
     tables: Vec<Usage>,
     facts: BTreeMap<Name, TableFacts>,
     repeats: Repeats,
+    rows: u64,
     transactions: u64,
     /// The GTID and time of the first and the last of them.
     ends: [String; 2],
@@ -44,6 +50,10 @@ pub struct Planner {
     last_gtids: BTreeMap<Tsid, u64>,
     unmatched_key: Option<String>,
     caveats: Caveats,
+    /// The tables that only a backup can bring back.
+    lost: BTreeSet<Name>,
+    /// The GTID of the first transaction with selected rows or an obstacle.
+    first_gtid: Option<String>,
     /// The first and the last transaction, once the scan has ended.
     range: Option<(u64, u64)>,
 }
@@ -79,13 +89,18 @@ impl Planner {
                 .tables
                 .push(Usage::new(tagged(line)?).ok_or_else(malformed)?),
             Some(b'O') => {
-                let (obstacle, text) = tagged(line)?;
+                let (obstacle, text): (_, String) = tagged(line)?;
+                let gtid = text.split_once(": ").map(|(gtid, _)| gtid.to_owned());
+                self.first_gtid = self.first_gtid.take().or(gtid);
                 self.caveats.obstruct(obstacle, text);
             }
             Some(b'R') => self.has_replace = true,
             Some(b'K') => self.unmatched_key = Some(tagged(line)?),
             Some(b'E') => self.range = Some(tagged(line)?),
-            _ => drop(stream_line(line)?.ok_or_else(malformed)?),
+            _ => match serde_json::from_slice(line) {
+                Ok(note) => self.take_note(note),
+                Err(_) => drop(stream_line(line)?.ok_or_else(malformed)?),
+            },
         }
         Ok(b"IUDRG".contains(&line[0]))
     }
@@ -97,7 +112,8 @@ impl Planner {
         })
     }
 
-    /// Returns the next table whose facts are needed: a changed one, or one that a key change cascades to.
+    /// Returns the next table whose facts are needed: a changed or lost one, or one that a key change
+    /// cascades to.
     pub fn unknown_table(&self) -> Option<Name> {
         let changed = self.tables.iter().map(|table| &table.logged.name);
         let reached = self
@@ -106,6 +122,7 @@ impl Planner {
             .flat_map(|table| foreign_keys::cascade_of(table, &self.facts));
         changed
             .chain(reached.map(|key| &key.child))
+            .chain(&self.lost)
             .find(|name| !self.facts.contains_key(name))
             .cloned()
     }
@@ -146,7 +163,7 @@ impl Planner {
             .iter()
             .map(|text| format!("Warning: {}\n", printable(text)))
             .collect();
-        self.check(&options, rows)
+        self.check(&options, &tables, rows)
             .map_err(|refusal| Refusal::rejected(format!("{refusal}\n{stale}").trim_end()))?;
 
         let summary = self.describe(&changes, rows);
@@ -169,10 +186,18 @@ impl Planner {
         })
     }
 
+    fn take_note(&mut self, Note { op, table, .. }: Note) {
+        match op {
+            NoteKind::Omitted => self.caveats.warn(&table, OMITTED),
+            NoteKind::Lost => drop(self.lost.insert(table)),
+        }
+    }
+
     fn count_row(&mut self, line: &[u8]) -> Option<()> {
         let row = Row::parse(line)?;
         let table = self.tables.get_mut(row.table)?;
-        table.count(&row)?;
+        self.rows += 1;
+        table.count(&row, self.rows)?;
         let token = |image| row.token(table.id, &table.logged.key, image);
         let old = token(Image::Old);
         let new = if row.changes_any(&table.logged.key) {
@@ -190,6 +215,8 @@ impl Planner {
         let Some(Ok(gtid)) = text.split(',').next().map(str::parse) else {
             return;
         };
+        self.first_gtid
+            .get_or_insert_with(|| Gtid::to_string(&gtid));
         if self.gtids.intervals() < GTID_INTERVALS_MAX {
             self.gtids.add(gtid);
         }
@@ -206,10 +233,15 @@ impl Planner {
             if let Some(error) = table.unreadable() {
                 self.caveats
                     .obstruct(Obstacle::Unreadable, case(&error.to_string()));
+                self.lost.insert(name.clone());
                 tables.push(None);
                 continue;
             }
+            self.lost.extend(table.cascade_victims().cloned());
             for (obstacle, text) in table.obstacles() {
+                if obstacle == Obstacle::Cascades {
+                    self.lost.insert(name.clone());
+                }
                 self.caveats.obstruct(obstacle, case(&text));
             }
             for text in table.warnings(self.gtids.flavor() == Some(Flavor::MariaDb)) {
@@ -242,13 +274,35 @@ impl Planner {
         summary
     }
 
-    fn check(&self, options: &Options, rows: u64) -> Result<(), Refusal> {
-        self.caveats.check(options, rows)?;
+    fn check(&self, options: &Options, tables: &[Option<Table>], rows: u64) -> Result<(), Refusal> {
+        let tables = || tables.iter().flatten();
+        let position = self.first_gtid.as_deref().unwrap_or("POSITION");
+        let restore = remedies::restore(position, &self.lost, &self.facts)
+            + &remedies::undo_rest(tables(), &self.lost);
+        self.caveats.check(options, rows, &restore)?;
         if rows == 0 {
-            return Err(Refusal::rejected(
-                "Nothing to undo: no row change matches. `kingbus top` lists recent transactions. The rows \
-                 of an XA transaction belong to the GTID of its commit.",
-            ));
+            return Err(Refusal::rejected(format!(
+                "Nothing to undo: no row change matches. `kingbus top` lists recent transactions and their \
+                 connections. The rows of an XA transaction belong to the GTID of its commit.\n{}",
+                self.caveats.summary().trim_end()
+            )));
+        }
+        if self.gtids.flavor() == Some(Flavor::MySql)
+            && !options.commits_each_change
+            && let Some(advice) = remedies::separate_engines(tables())
+        {
+            return Err(Refusal::rejected(advice));
+        }
+        if let Some(name) = options
+            .exempt_columns
+            .iter()
+            .find(|name| !tables().any(|table| table.exempts(name)))
+        {
+            return Err(Refusal::rejected(format!(
+                "No changed table has the column {} outside of its key. A table without a key cannot have \
+                 exempt columns.",
+                printable(&name.to_string())
+            )));
         }
         if let Some(key) = &self.unmatched_key {
             return Err(Refusal::rejected(format!(

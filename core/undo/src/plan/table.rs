@@ -8,8 +8,8 @@ use super::column::{self, Column, Role, label};
 use super::foreign_keys::{Children, KeyChange, Reference, Schema};
 use super::usage::Usage;
 use crate::extract::ExtractError;
-use crate::line::Flags;
-use crate::{Obstacle, OnConflict, Operation, Options};
+use crate::line::{Flags, LoggedCascade};
+use crate::{ColumnName, Obstacle, OnConflict, Operation, Options};
 
 /// How many row reads it may take to read back all rows of a table without a unique key.
 const READ_BACK_ROWS_MAX: u64 = 10_000_000;
@@ -50,12 +50,18 @@ impl Table {
     pub(super) fn new(usage: &Usage, schema: &Schema<'_>, options: &Options) -> Table {
         let name = &usage.logged.name;
         let facts = &schema.facts[name];
-        let columns = column::columns(&usage.logged, facts);
+        let key = &usage.logged.key;
+        let mut columns = column::columns(&usage.logged, facts);
+        for (at, (column, _)) in usage.logged.columns.iter().enumerate() {
+            let mut exempt = options.exempt_columns.iter();
+            columns[at].is_exempt = !key.is_empty()
+                && !key.contains(&at)
+                && exempt.any(|one| one.matches(name, column));
+        }
         let having =
             |role| Vec::from_iter((0..columns.len()).filter(|at| columns[*at].role == role));
         let writable = having(Role::Writable);
         let generated = having(Role::Generated);
-        let key = &usage.logged.key;
         let mut table = Table {
             name: sql::table(name),
             label: table_label(name),
@@ -93,6 +99,12 @@ impl Table {
 
     pub(crate) fn has_key(&self) -> bool {
         !self.usage.logged.key.is_empty()
+    }
+
+    pub(super) fn exempts(&self, name: &ColumnName) -> bool {
+        let logged = &self.usage.logged;
+        let mut columns = logged.columns.iter().zip(&self.columns);
+        columns.any(|((own, _), column)| column.is_exempt && name.matches(&logged.name, own))
     }
 
     pub(crate) fn is_transactional(&self) -> bool {
@@ -186,7 +198,55 @@ impl Table {
                 KeyChange::Nothing | KeyChange::Logged | KeyChange::Followed => {}
             }
         }
+        for (_, child) in self.former_cascades() {
+            let text = format!("a foreign key action reached {child} at the time");
+            all.push((Obstacle::Cascades, text));
+        }
         all
+    }
+
+    /// Returns the tables in which an unlogged cascade may have changed rows for good.
+    pub(super) fn cascade_victims(&self) -> impl Iterator<Item = &Name> {
+        let current = self.children.iter().filter(|children| self.loses(children));
+        let current = current.map(|children| &children.reference.key.child);
+        current.chain(self.former_cascades())
+    }
+
+    fn loses(&self, children: &Children) -> bool {
+        let acts = children.reference.key.on_delete != ReferentialAction::Restrict;
+        acts && self.usage.deletes > 0 && self.has_unlogged_cascades()
+            || matches!(
+                children.key_change,
+                KeyChange::Nulled | KeyChange::Irreversible(_)
+            )
+    }
+
+    /// Returns the tables that unlogged cascades could reach at the time, and that today's children do not
+    /// account for.
+    fn former_cascades(&self) -> impl Iterator<Item = &Name> {
+        let logged = &self.usage.logged;
+        let is_former = move |cascade: &&LoggedCascade| {
+            let mut today = self.children.iter();
+            if cascade.on_delete && self.usage.deletes > 0 {
+                return !today
+                    .any(|one| self.loses(one) && one.reference.key.child == cascade.table);
+            }
+            let is_updated = |at: &usize| self.usage.updated.get(*at) == Some(&true);
+            let reaches = |one: &Children| {
+                one.key_change != KeyChange::Nothing
+                    && one.cascade.iter().any(|key| key.child == cascade.table)
+            };
+            // If today's keys are hidden, the SQL checks for them.
+            self.facts.sees_foreign_keys
+                && cascade.table != logged.name
+                && cascade.on_update.iter().any(is_updated)
+                && !today.any(reaches)
+        };
+        let unlogged = logged
+            .cascades
+            .iter()
+            .filter(|_| self.has_unlogged_cascades());
+        unlogged.filter(is_former).map(|cascade| &cascade.table)
     }
 
     pub(super) fn warnings(&self, is_mariadb: bool) -> Vec<&'static str> {
@@ -244,6 +304,12 @@ impl Table {
                  value. If the application does not use the server's default zone, give --time-zone.",
             ),
             (
+                !is_mariadb && self.usage.updates > 0 && self.mixes_local_time(),
+                "a stored generated column depends on the time zone and on several columns. In a row where \
+                 one of those has changed since, it cannot be checked. If the application does not use the \
+                 server's default zone, give --time-zone.",
+            ),
+            (
                 self.usage.logged.flags.is_none(),
                 "the node is too old to send all that the checks need. Upgrade it.",
             ),
@@ -273,6 +339,11 @@ impl Table {
         self.generated
             .iter()
             .any(|at| self.columns[*at].uses_time_zone)
+    }
+
+    fn mixes_local_time(&self) -> bool {
+        let mut generated = self.generated.iter().map(|at| &self.columns[*at]);
+        generated.any(|column| column.uses_time_zone && column.inputs.len() > 1)
     }
 
     fn is_slow_to_read(&self) -> bool {

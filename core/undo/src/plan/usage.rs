@@ -13,6 +13,8 @@ pub(crate) struct Usage {
     pub(crate) inserts: u64,
     pub(crate) updates: u64,
     pub(crate) deletes: u64,
+    /// The ordinals of its first and last row among all.
+    pub(super) span: Option<(u64, u64)>,
     /// Whether an update has changed each column.
     pub(crate) updated: Vec<bool>,
     /// Whether an update has set each column to NULL.
@@ -37,16 +39,18 @@ impl Usage {
             inserts: 0,
             updates: 0,
             deletes: 0,
+            span: None,
             updated: vec![false; width],
             nulled: vec![false; width],
         })
     }
 
     /// Returns `None` if the row does not fit the table.
-    pub(super) fn count(&mut self, row: &Row<'_>) -> Option<()> {
+    pub(super) fn count(&mut self, row: &Row<'_>, ordinal: u64) -> Option<()> {
         if row.values.len() != self.updated.len() {
             return None;
         }
+        self.span.get_or_insert((ordinal, ordinal)).1 = ordinal;
         match row.operation {
             Operation::Insert => self.inserts += 1,
             Operation::Delete => self.deletes += 1,

@@ -2,10 +2,10 @@
 
 use super::session::UTC;
 use super::writer::{join, put, text};
-use crate::Plan;
 use crate::line::{Class, Image, Row, Type};
 use crate::plan::column::{Column, Role};
 use crate::plan::table::Table;
+use crate::{Operation, Plan};
 
 /// A value in a message is cut at this length.
 const LABEL_BYTES_MAX: usize = 64;
@@ -67,6 +67,50 @@ impl<'a> Change<'a> {
     /// Returns the writable columns whose values differ between the images.
     pub(super) fn changed(&self) -> impl Iterator<Item = usize> {
         self.changed.iter().copied()
+    }
+
+    /// Whether a later write may have changed this column of an update, which then keeps that value.
+    #[inline]
+    pub(super) fn tolerates(&self, column: usize) -> bool {
+        let columns = &self.table.columns;
+        columns[column].may_be_newer()
+            && self.row.operation == Operation::Update
+            && !self.table.identity.contains(&column)
+            && self
+                .changed()
+                .any(|other| !columns[other].is_auto_updated || columns[other].is_exempt)
+    }
+
+    /// Whether an update has changed nothing but exempt columns and automatic timestamps.
+    pub(super) fn is_exempt(&self) -> bool {
+        let columns = || self.changed().map(|at| &self.table.columns[at]);
+        self.row.operation == Operation::Update
+            && columns().all(Column::may_be_newer)
+            && columns().any(|column| column.is_exempt)
+    }
+
+    /// Returns the columns of a table with a key that must still have the values that the change left.
+    pub(super) fn compared(&self) -> impl Iterator<Item = usize> {
+        self.changed().filter(|&at| {
+            let column = &self.table.columns[at];
+            let is_looked_up = self.table.identity.contains(&at) && column.class != Class::Bytes;
+            let is_exempt = column.is_exempt && self.row.operation == Operation::Insert;
+            !is_looked_up && !is_exempt && !self.tolerates(at)
+        })
+    }
+
+    /// Appends a query for the names of these columns that no longer have the values that the change left.
+    /// Its result is NULL if the row is gone.
+    pub(super) fn put_newer_columns(&self, out: &mut String, columns: impl Iterator<Item = usize>) {
+        out.push_str("(SELECT CONCAT_WS(', ', NULL");
+        for column in columns {
+            out.push_str(", IF(");
+            self.put_equals(out, column, Image::New);
+            put!(out, ", NULL, '", &self.table.columns[column].label, "')");
+        }
+        out.push(')');
+        self.put_from(out, Image::New);
+        out.push_str(" LIMIT 1)");
     }
 
     pub(super) fn name(&self, column: usize) -> &'a str {
@@ -228,15 +272,20 @@ impl<'a> Change<'a> {
         if self.table.has_key() {
             return self.digest_query(self.changed(), Image::Old);
         }
+        self.count_query(Image::Old)
+    }
+
+    /// Returns a query whose result changes with the number of rows that equal an image.
+    pub(super) fn count_query(&self, image: Image) -> String {
         // The sum stands for the values that are too large to repeat.
         let mut sum = "1".to_owned();
         let mut condition = "TRUE".to_owned();
         for &column in &self.table.identity {
-            if self.row.literal(column, Image::Old).len() > INDEXED_BYTES_MAX {
+            if self.row.literal(column, image).len() > INDEXED_BYTES_MAX {
                 put!(sum, " + IFNULL(CRC32(", self.name(column), "), 0)");
             } else {
                 condition.push_str(" AND ");
-                self.put_lookup(&mut condition, column, Image::Old);
+                self.put_lookup(&mut condition, column, image);
             }
         }
         format!(
@@ -282,11 +331,19 @@ impl<'a> Change<'a> {
         )
     }
 
-    /// Returns the stored generated columns whose old values, and those of their inputs, are known.
+    /// Returns the stored generated columns whose old values, and those of their inputs, are known. For one
+    /// that depends on the time zone, an input that is too long to be known is assumed to be unchanged.
     pub(super) fn generated(&self) -> impl Iterator<Item = usize> {
-        let is_known = |column: usize| !self.row.values[column][0].is_empty();
         let generated = self.table.generated.iter().copied();
-        generated.filter(move |&at| is_known(at) && self.inputs(at).all(is_known))
+        generated.filter(|&at| {
+            self.is_known(at)
+                && (self.table.columns[at].uses_time_zone
+                    || self.inputs(at).all(|input| self.is_known(input)))
+        })
+    }
+
+    pub(super) fn is_known(&self, column: usize) -> bool {
+        !self.row.values[column][0].is_empty()
     }
 
     pub(super) fn inputs(&self, generated: usize) -> impl Iterator<Item = usize> {

@@ -303,9 +303,18 @@ impl<'a> Script<'a> {
         if change.table.tries_utc && change.row.has(Image::Old) {
             self.choose_time_zone(&reversal);
         }
+        let orphans = change.orphan_clauses();
+        if !orphans.is_empty() {
+            self.writer
+                .set(&format!("@undo_orphans = CASE{orphans} END"));
+        }
         reversal.put(&mut self.writer);
         if pass == Pass::Trial {
             return;
+        }
+        if !orphans.is_empty() {
+            let written = "IF(@undo_skip IS NULL, @undo_orphans, NULL)";
+            self.writer.list("dangling", label, written);
         }
         if !reversal.stops {
             marks::put_update(&mut self.writer, change, reversal.change);
@@ -324,7 +333,10 @@ impl<'a> Script<'a> {
             marks::put_blockers(&mut clauses, change);
         }
         if pass == Pass::AfterTrial {
-            clauses.push_str(" WHEN @undo_dangling IS NOT NULL THEN @undo_dangling");
+            clauses += &format!(
+                " WHEN @undo_dangling IS NOT NULL AND ({}) THEN @undo_dangling",
+                change.depends_on_group()
+            );
         }
         change.put_children(&mut clauses, self.has_foreign_key_checks);
         clauses

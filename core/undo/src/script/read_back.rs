@@ -81,7 +81,8 @@ impl Reversal<'_> {
         {
             out.push_str(", IF(NOT ");
             change.put_equals(out, column, Image::Old);
-            change.put_and_equal(out, change.inputs(column), Image::Old);
+            let inputs = change.inputs(column).filter(|at| change.is_known(*at));
+            change.put_and_equal(out, inputs, Image::Old);
             put!(out, ", '", &change.table.columns[column].label, "', NULL)");
         }
     }

@@ -33,8 +33,8 @@ impl Change<'_> {
         children.map(|children| children.key_change)
     }
 
-    /// Whether the server would count rows as its children that do not need it: the row itself, or rows that
-    /// have another parent with the same value.
+    /// Whether the server would count rows as its children that do not need it: the row itself, rows that
+    /// have another parent with the same value, or rows that it would set to NULL for a change of case.
     pub(super) fn has_false_children(&self) -> bool {
         let is_own = |token| {
             self.table
@@ -53,7 +53,12 @@ impl Change<'_> {
             let key = &children.reference.key;
             let may_be_own =
                 key.child == key.parent && self.plan.options.on_conflict == OnConflict::Overwrite;
-            token.is_some_and(is_own) || may_remove && (may_be_own || !children.is_unique)
+            let is_respelled = children.key_change == KeyChange::Nulled
+                && token.is_some()
+                && token == children.reference.token(&self.row, Image::Old);
+            is_respelled
+                || token.is_some_and(is_own)
+                || may_remove && (may_be_own || !children.is_unique)
         });
         has_any
             && self
@@ -121,6 +126,52 @@ impl Change<'_> {
                 );
             }
         }
+    }
+
+    /// Returns the condition on which it is skipped with a group that leaves a reference dangling. Removing
+    /// an inserted row that has no children cannot be the cause.
+    pub(super) fn depends_on_group(&self) -> String {
+        if self.row.operation != Operation::Insert {
+            return "TRUE".to_owned();
+        }
+        let parent = text(|out| self.put_identity(out, Image::New));
+        let mut condition = "FALSE".to_owned();
+        for Children { reference, .. } in &self.table.children {
+            put!(
+                condition,
+                " OR (",
+                &self.has_children(reference, &parent, None),
+                ")"
+            );
+        }
+        condition
+    }
+
+    /// Returns a WHEN clause for each foreign key whose children refer to a newer value that is overwritten
+    /// without checks. The checks at the end know only the logged values.
+    pub(super) fn orphan_clauses(&self) -> String {
+        let mut clauses = String::new();
+        let overwrites = self.plan.options.on_conflict == OnConflict::Overwrite;
+        if !overwrites || !self.is_unchecked() || !self.row.has(Image::New) {
+            return clauses;
+        }
+        for Children { reference, .. } in &self.table.children {
+            if !self.row.changes_any(&reference.columns) {
+                continue;
+            }
+            let mut parent = text(|out| self.put_identity(out, Image::New));
+            for image in [Image::Old, Image::New] {
+                if self.row.has(image) {
+                    self.put_and_differs(&mut parent, reference, image, false);
+                }
+            }
+            clauses += &format!(
+                " WHEN ({}) THEN ': rows of {} may refer to a newer value that is overwritten'",
+                self.has_children(reference, &parent, None),
+                table_label(&reference.key.child)
+            );
+        }
+        clauses
     }
 
     /// InnoDB cascades before it notices that the old key is taken. If that duplicates a child, it fails with

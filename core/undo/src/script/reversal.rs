@@ -7,8 +7,8 @@
 //! | `@undo_differs` | the columns that differ, if that is to be listed |
 
 use super::change::Change;
-use super::writer::{Writer, join, put};
-use crate::line::{Class, Image};
+use super::writer::{Writer, join, put, text};
+use crate::line::Image;
 use crate::{OnConflict, Operation};
 
 pub(super) struct Reversal<'a> {
@@ -68,18 +68,9 @@ impl Reversal<'_> {
         self.put_outcome(writer, rows);
     }
 
-    /// Whether this is a timestamp that any later update would have moved, which is no conflict.
     #[inline]
     pub(super) fn keeps_if_newer(&self, column: usize) -> bool {
-        let Change { table, row, .. } = self.change;
-        table.columns[column].is_auto_updated
-            && row.operation == Operation::Update
-            && !table.identity.contains(&column)
-            && !self.overwrites()
-            && self
-                .change
-                .changed()
-                .any(|other| !table.columns[other].is_auto_updated)
+        self.change.tolerates(column) && !self.overwrites()
     }
 
     /// An update that a trigger takes back affects no row, but is a difference and not a conflict.
@@ -216,14 +207,7 @@ impl Reversal<'_> {
         let change = self.change;
         change.put_identity(out, Image::New);
         if change.table.has_key() && !self.overwrites() {
-            let is_compared = |column: &usize| {
-                change.table.identity.contains(column)
-                    && change.table.columns[*column].class != Class::Bytes
-            };
-            let columns = change
-                .changed()
-                .filter(|column| !is_compared(column) && !self.keeps_if_newer(*column));
-            change.put_and_equal(out, columns, Image::New);
+            change.put_and_equal(out, change.compared(), Image::New);
         }
     }
 
@@ -272,6 +256,25 @@ impl Reversal<'_> {
         writer.end_set_after_write();
     }
 
+    /// Returns an expression that describes a row without the values that the change left.
+    fn changed_row(&self) -> String {
+        let change = self.change;
+        let (start, end) = match change.plan.options.on_conflict {
+            OnConflict::Stop => ("' has changed'", "', or is already restored'"),
+            OnConflict::Skip => ("': changed'", "''"),
+            OnConflict::Overwrite => return "': there is no such row'".to_owned(),
+        };
+        text(|out| {
+            put!(out, "CONCAT(", start, ", ");
+            if change.table.has_key() && change.row.has(Image::New) {
+                out.push_str("IFNULL(CONCAT(' in ', NULLIF(");
+                change.put_newer_columns(out, change.compared());
+                out.push_str(", '')), ''), ");
+            }
+            put!(out, end, ")");
+        })
+    }
+
     /// Appends an expression for why no row was written, which is NULL if none had to be.
     fn put_conflict(&self, out: &mut String) {
         let Change { table, row, .. } = self.change;
@@ -292,11 +295,8 @@ impl Reversal<'_> {
             }
             _ => "': a unique key, a foreign key or another constraint rejects it'",
         };
-        let mut otherwise = match self.change.plan.options.on_conflict {
-            OnConflict::Stop => "' has changed, or is already restored'",
-            OnConflict::Skip => "''",
-            OnConflict::Overwrite => "': there is no such row'",
-        };
+        let reason = self.changed_row();
+        let mut otherwise = reason.as_str();
         let may_be_refused = !self.ignore().is_empty();
         if row.operation == Operation::Delete {
             otherwise = refused;
@@ -314,6 +314,17 @@ impl Reversal<'_> {
             );
             self.put_current_row(&mut cases);
             put!(cases, ") THEN ", refused);
+        }
+        if self.change.is_exempt() && !self.overwrites() {
+            // All its values are newer, so there was nothing to write.
+            cases.push_str(" WHEN EXISTS (SELECT 1");
+            self.change.put_from(&mut cases, Image::New);
+            for column in self.change.changed() {
+                cases.push_str(" AND NOT (");
+                self.change.put_equals(&mut cases, column, Image::New);
+                cases.push(')');
+            }
+            cases.push_str(") THEN NULL");
         }
         if cases.is_empty() {
             put!(out, otherwise);

@@ -38,11 +38,16 @@ impl Watch {
     pub(super) fn add(&mut self, writer: &mut Writer, change: &Change<'_>, label: &str) -> bool {
         let table = change.table;
         // A trigger cannot write to its own table.
-        if !table.has_key() || self.firing.iter().all(|id| *id == table.usage.id) {
+        if table.trusts_warnings || self.firing.iter().all(|id| *id == table.usage.id) {
             return false;
         }
-        let queries = [Image::Old, Image::New]
-            .map(|image| change.digest_query(table.writable.iter().copied(), image));
+        let queries = [Image::Old, Image::New].map(|image| {
+            if table.has_key() {
+                change.digest_query(table.writable.iter().copied(), image)
+            } else {
+                change.count_query(image)
+            }
+        });
         for query in BTreeSet::from(queries) {
             self.bytes += query.len();
             let unused = format!("@undo_row_{}", self.rows.len());

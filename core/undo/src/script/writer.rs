@@ -145,7 +145,8 @@ impl Writer {
         self.list(heading, message, "@undo_note");
     }
 
-    /// Lists the text and the variable under a heading, unless the variable is NULL.
+    /// Lists the text and the variable under a heading, unless the variable is NULL. Nothing commits
+    /// unlisted.
     pub(super) fn list(&mut self, heading: &str, text: &str, variable: &str) {
         put!(
             self.sql(),
@@ -164,6 +165,8 @@ impl Writer {
             variable
         );
         self.end(" IS NOT NULL LIMIT 1");
+        put!(self.sql(), "SET @undo_note = NULL");
+        self.end_set(" AND @@error_count = 0");
     }
 
     /// Moves on to the first step of the next part.

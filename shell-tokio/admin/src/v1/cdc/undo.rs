@@ -46,6 +46,8 @@ pub(crate) async fn sql(
             .unwrap_or_default(),
         ignored: list("ignore", &query.ignore, ',')?,
         time_zone: query.time_zone.clone(),
+        exempt_columns: list("exempt_columns", &query.exempt_columns, ',')?,
+        commits_each_change: false,
     };
     let reserve = |bytes| {
         caller
@@ -211,6 +213,8 @@ async fn scan(
         operations,
         keys,
         detail,
+        connection: query.connection,
+        has_tool_tables: filter.single_table().is_some(),
         ..transactions(query, streams).await?
     };
     let (first, until) = (

@@ -22,7 +22,7 @@ use kingbus_base::text::printable;
 use kingbus_platform::config::new_source::NewSource;
 use kingbus_undo::apply::{Apply, Batches, Selection};
 use kingbus_undo::scan::LineBuffer;
-use kingbus_undo::{CascadeOrder, Obstacle, OnConflict, Options, Plan, Planner};
+use kingbus_undo::{CascadeOrder, ColumnName, Obstacle, OnConflict, Options, Plan, Planner};
 
 use self::apply::Applier;
 use self::server::Server;
@@ -48,6 +48,9 @@ pub(crate) struct UndoArgs {
     /// Stop before this time, or after this SCN or GTID [default: latest]
     #[arg(long, alias = "to", value_name = "POSITION")]
     until: Option<String>,
+    /// Only the transactions of this connection to the source. `kingbus top` lists the IDs
+    #[arg(long, value_name = "ID")]
+    connection: Option<u32>,
     /// Only these tables, such as 'shop.*,!shop.log'
     #[arg(long, value_name = "PATTERNS")]
     tables: Option<String>,
@@ -60,6 +63,9 @@ pub(crate) struct UndoArgs {
     /// What to do with a row that has changed again: stop, skip or overwrite
     #[arg(long, value_name = "ACTION", default_value = "stop", value_parser = OnConflict::from_str)]
     on_conflict: OnConflict,
+    /// Columns whose later changes are no conflict and are kept, such as modified_at or posts.edited
+    #[arg(long, value_name = "LIST", value_delimiter = ',', value_parser = ColumnName::from_str)]
+    exempt_columns: Vec<ColumnName>,
     /// Go ahead despite these: ddl, statements, unreadable, cascades, triggers, changed-tables, differences,
     /// other-server, read-only
     #[arg(long, value_name = "LIST", value_delimiter = ',', value_parser = Obstacle::from_str)]
@@ -191,7 +197,9 @@ impl UndoArgs {
             tables: self.tables.clone(),
             operations: self.operations.clone(),
             keys,
+            connection: self.connection,
             on_conflict: None,
+            exempt_columns: None,
             ignore: None,
             time_zone: None,
         }
@@ -226,6 +234,8 @@ impl UndoArgs {
             on_conflict: self.on_conflict,
             ignored: self.ignore.clone(),
             time_zone: self.time_zone.clone(),
+            exempt_columns: self.exempt_columns.clone(),
+            commits_each_change: self.server.batch_size.get() == 1,
         };
         let plan = planner.finish(options, source.unwrap_or_default())?;
         if let Some(mut order) = CascadeOrder::new(&plan) {
