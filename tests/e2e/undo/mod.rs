@@ -2,6 +2,7 @@
 
 mod differential;
 mod history;
+mod jobs;
 mod keys;
 mod random;
 mod scenarios;
@@ -118,9 +119,12 @@ fn later_changes_survive_and_obstacles_are_named() {
     ]);
     assert!(undo(&stage, &[&mistake]).contains("Conflict: d.t id=2"));
     assert_eq!(rows(), "x7 X0 x0");
+    let unlisted =
+        script(&stage, &[&mistake, "--on-conflict=skip"]).replace(" AS skipped ", " AS ( ");
+    assert!(run_script(&stage.source, "root", &unlisted).contains("rolled back"));
     assert_eq!(
         undo(&stage, &[&mistake, "--on-conflict=skip"]),
-        "skipped\nd.t id=2\n"
+        "skipped\nd.t id=2: changed in a\n"
     );
     assert_eq!(rows(), "one7 X0 three0");
     assert_eq!(undo(&stage, &[&mistake, "--on-conflict=overwrite"]), "");

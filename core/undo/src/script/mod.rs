@@ -2,6 +2,7 @@
 
 pub(crate) mod change;
 mod dangling;
+mod forecast;
 mod group;
 mod guards;
 mod large;
@@ -19,6 +20,7 @@ use kingbus_rows::sql;
 
 use self::change::Change;
 use self::dangling::PendingReferences;
+pub use self::forecast::Forecast;
 use self::group::{Group, Member};
 use self::reversal::Reversal;
 use self::session::UTC;

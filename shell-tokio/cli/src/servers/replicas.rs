@@ -216,8 +216,8 @@ impl ReplicaArgs {
                 .is_denied(&cluster.source)
             {
                 note(&format!(
-                    "warning: the source refuses the login of '{}' from this host. If KINGBUS_SOURCE_PASSWORD \
-                     is wrong, adding the candidate will fail.",
+                    "warning: the source refuses the login of '{}' from this host. If \
+                     KINGBUS_SOURCE_PASSWORD is wrong, adding the candidate will fail.",
                     own.user
                 ));
             }

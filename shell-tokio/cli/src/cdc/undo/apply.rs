@@ -14,7 +14,7 @@ use crate::terminal::output::done;
 use crate::terminal::progress;
 
 /// Statements are sent together up to this size, so that round trips do not limit the speed.
-const PACKET_BYTES: usize = 32 << 10;
+pub(super) const PACKET_BYTES: usize = 32 << 10;
 
 pub(super) struct Applier<'a> {
     pub(super) plan: &'a Plan,

@@ -1,6 +1,7 @@
 //! Implements `kingbus undo`.
 
 mod apply;
+mod forecast;
 mod print;
 mod server;
 mod spool;
@@ -20,7 +21,7 @@ use kingbus_api::streams;
 use kingbus_base::fingerprint::Fingerprint;
 use kingbus_base::text::printable;
 use kingbus_platform::config::new_source::NewSource;
-use kingbus_undo::apply::{Apply, Batches, Selection};
+use kingbus_undo::apply::{Apply, Batches, Journal, Selection};
 use kingbus_undo::scan::LineBuffer;
 use kingbus_undo::{CascadeOrder, ColumnName, Obstacle, OnConflict, Options, Plan, Planner};
 
@@ -84,7 +85,7 @@ struct ServerArgs {
     /// Execute the SQL instead of printing it. Without a terminal, it needs --yes
     #[arg(long, requires = "host")]
     apply: bool,
-    /// The MySQL server. Without --apply, it is only asked for triggers, foreign keys and columns
+    /// The MySQL server. Without --apply, it is only asked for definitions, and by --dry-run for conflicts
     #[arg(long, value_name = "HOST[:PORT]", requires = "user")]
     host: Option<String>,
     /// Its TCP port [default: 3306]
@@ -115,12 +116,16 @@ impl UndoArgs {
             Some(server) if self.server.apply => return self.apply(&client, server),
             server => server,
         };
-        let (plan, spool) = self.plan(&client, server.as_mut(), None)?;
+        let (plan, mut spool) = self.plan(&client, server.as_mut(), None)?;
         note(plan.summary.trim_end());
-        if self.server.confirm.is_dry_run() {
-            return Ok(());
+        if !self.server.confirm.is_dry_run() {
+            return print::print(&plan, spool);
         }
-        print::print(&plan, spool)
+        match &mut server {
+            Some(server) => note(forecast::run(&plan, &mut spool, server)?.trim_end()),
+            None => note("To count conflicts, add --host and --user."),
+        }
+        Ok(())
     }
 
     fn apply(&self, client: &Client, mut server: Server) -> Result<()> {
@@ -144,7 +149,7 @@ impl UndoArgs {
                  command again."
             );
         }
-        let (plan, spool) = self.plan(
+        let (plan, mut spool) = self.plan(
             client,
             Some(&mut server),
             saved.as_ref().map(|saved| saved.range),
@@ -166,6 +171,11 @@ impl UndoArgs {
             summary += &format!(
                 "Warning: {host} is not this stream's source. On a replica, the undo creates errant GTIDs.\n"
             );
+        }
+        // A run that has committed anything would take its own rows for conflicts.
+        let has_begun = saved.as_ref().is_some_and(Journal::has_progress);
+        if self.server.confirm.is_dry_run() && !has_begun {
+            summary += &forecast::run(&plan, &mut spool, &mut server)?;
         }
         let apply = Apply::new(Selection::of(&plan, request), target, saved)
             .map_err(|error| file.unusable(&error))?;
