@@ -119,7 +119,7 @@ function transactionFacts(found) {
 /** @param {Schema<'ArchiveStatus'>} archive */
 function backupsPanel({ backups, recovery_window: window }) {
   const summary = window
-    ? `A restore is possible from ${dateTime(window.from)} to ${dateTime(window.to)}, and later from the nodes`
+    ? `Restorable from ${dateTime(window.from)} to ${dateTime(window.to)}, and later from the nodes`
     : 'No backup can be restored';
   return panel('Backups', muted(summary),
     table(backups.slice(-FILES_MAX).reverse(), [
