@@ -1,4 +1,5 @@
-//! Checks that expiry never removes the last good backup, or binlog that a remaining backup needs.
+//! Checks that expiry never removes the last good backup, or binlog that a remaining backup needs
+//! (docs/internals/archive.md).
 
 use kingbus_archive::{ObjectKind, ObjectName};
 use kingbus_binlog::gtid::GtidSet;
