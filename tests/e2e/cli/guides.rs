@@ -43,7 +43,7 @@ fn slow_commands_run_as_printed() {
     script += &commands(FAILOVER, "Setup");
     script += &commands(FAILOVER, "Switchover");
     script += MISTAKE;
-    script += &commands(POINT_IN_TIME, "Restore");
+    script += &commands(POINT_IN_TIME, "From your own backup");
     script += RESULT;
     let admin = format!("kingbus init --admin-listen 127.0.0.1:{}", ports::free());
     let script = script
