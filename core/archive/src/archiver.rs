@@ -142,6 +142,11 @@ impl Archiver {
                 [contents.garbage(), recovery.garbage(keep_s, unix_s)].concat()
             }
             (Cleanup::Expired, None) => Vec::new(),
+            (Cleanup::Expired, Some(keep_s))
+                if recovery.backup_to_check(keep_s, unix_s).is_some() =>
+            {
+                Vec::new()
+            }
             (Cleanup::Expired, Some(keep_s)) => {
                 // A backup goes before its binlog, so that a failure leaves none that looks usable.
                 let backups = recovery.expired_backups(keep_s, unix_s).into_iter();

@@ -114,7 +114,9 @@ impl Contents {
             | ObjectKind::Encrypted
             | ObjectKind::Part(_)
             | ObjectKind::Schemas(_)
-            | ObjectKind::Piece(_) => false,
+            | ObjectKind::Piece(_)
+            | ObjectKind::Checked
+            | ObjectKind::Corrupt(_) => false,
         })
     }
 

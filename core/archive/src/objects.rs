@@ -31,6 +31,10 @@ pub enum ObjectKind {
     Backup,
     /// `NAME.NUMBER.piece`: a range of a backup.
     Piece(u32),
+    /// `NAME.checked`: the leader has read the whole backup at this time.
+    Checked,
+    /// `NAME.NUMBER.corrupt`: a reader has found that piece corrupt at this time.
+    Corrupt(u32),
     /// `NAME.started`: what was known of a backup at its start.
     Started,
     /// `NAME.drill`: the record of a drill.
@@ -73,6 +77,8 @@ impl ObjectName {
             "schemas" => with_id(ObjectKind::Schemas)?,
             "backup" => (stem, ObjectKind::Backup),
             "piece" => with_id(ObjectKind::Piece)?,
+            "checked" => (stem, ObjectKind::Checked),
+            "corrupt" => with_id(ObjectKind::Corrupt)?,
             "started" => (stem, ObjectKind::Started),
             "drill" => (stem, ObjectKind::Drill),
             _ => return None,
@@ -113,6 +119,8 @@ impl fmt::Display for ObjectName {
             ObjectKind::Schemas(id) => write!(f, "{file}.{id:08x}.schemas"),
             ObjectKind::Backup => write!(f, "{file}.backup"),
             ObjectKind::Piece(number) => write!(f, "{file}.{number:08x}.piece"),
+            ObjectKind::Checked => write!(f, "{file}.checked"),
+            ObjectKind::Corrupt(number) => write!(f, "{file}.{number:08x}.corrupt"),
             ObjectKind::Started => write!(f, "{file}.started"),
             ObjectKind::Drill => write!(f, "{file}.drill"),
         }
@@ -131,7 +139,7 @@ mod tests {
                 let name = ObjectName::new(file, kind);
                 assert_eq!(ObjectName::parse(&name.to_string()), Some(name));
             }
-            let later = [Backup, Piece(2), Started, Drill];
+            let later = [Backup, Piece(2), Checked, Corrupt(2), Started, Drill];
             for kind in [PartialManifest(1), Part(u32::MAX), Schemas(0)]
                 .into_iter()
                 .chain(later)

@@ -73,6 +73,10 @@ impl BackupUpload {
     /// Checks that all pieces are still there, and writes the manifest. The backup then exists.
     pub async fn commit(&self, backup: &Backup) -> Result<(), ArchiveError> {
         assert!(self.current.is_none() && backup.pieces == self.pieces);
+        if !self.bucket.has(&backup.object(ObjectKind::Started)).await? {
+            let backup = backup.name.clone();
+            return Err(ArchiveError::Removed { backup });
+        }
         for (number, piece) in self.pieces.iter().enumerate() {
             let name = self.piece_name(number);
             let stored = self.bucket.store.head(&self.bucket.path(&name)).await;
@@ -158,7 +162,7 @@ impl Bucket {
         Ok(())
     }
 
-    fn write_error(&self, name: &ObjectName, fault: ObjectFault) -> ArchiveError {
+    pub(crate) fn write_error(&self, name: &ObjectName, fault: ObjectFault) -> ArchiveError {
         self.failed(format_args!("write {name}"), fault)
     }
 }
@@ -186,10 +190,10 @@ mod tests {
     use kingbus_platform::secret::archive_key::Key;
 
     use super::*;
-    use crate::{Download, Manifests};
+    use crate::{BackupDownload, Manifests};
 
     async fn download(bucket: &Bucket, backup: &Backup) -> Result<Vec<u8>, ArchiveError> {
-        let (mut download, mut all) = (Download::of_backup(bucket, backup)?, Vec::new());
+        let (mut download, mut all) = (BackupDownload::new(bucket, backup)?, Vec::new());
         while let Some(block) = download.next().await? {
             all.extend(block);
         }
@@ -231,6 +235,8 @@ mod tests {
                 [0, 1].map(|n| directory.path().join(format!("b.0000000{n}.piece")));
             std::fs::copy(first, &second).expect("copied");
             assert!(download(&bucket, &backup).await.is_err());
+            let marker = directory.path().join("b.00000001.corrupt");
+            std::fs::remove_file(marker).expect("it is marked");
             std::fs::remove_file(second).expect("removed");
             assert!(listed().await.finished()[0].corruption.is_some());
             assert!(upload.commit(&backup).await.is_err());

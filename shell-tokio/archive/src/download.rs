@@ -36,7 +36,7 @@ const DIRECTORY_BYTES: u64 = 1 << 20;
 /// Downloads one file block by block.
 pub struct Download {
     current: ObjectReader,
-    /// The remaining parts of an open file or pieces of a backup, the last one first.
+    /// The remaining parts of an open file, the last one first.
     later: Vec<ObjectReader>,
     _counted: CountGuard<'static>,
 }
@@ -92,25 +92,20 @@ impl Download {
         })
     }
 
-    /// Creates a download of a backup that verifies the SHA-256 at the end of each piece.
-    pub fn of_backup(bucket: &Bucket, backup: &Backup) -> Result<Download, ArchiveError> {
-        bucket.check_key_of(&backup.name, backup.key.as_ref())?;
-        let reader = |piece: &Part| {
-            let name = backup.object(ObjectKind::Piece(piece.id));
-            ObjectReader::new(
+    /// Creates a download of one piece of a backup.
+    pub(crate) fn of_piece(bucket: &Bucket, backup: &Backup, piece: &Part) -> Download {
+        let name = backup.object(ObjectKind::Piece(piece.id));
+        Download {
+            current: ObjectReader::new(
                 bucket,
                 backup.key.is_some(),
                 name,
                 piece.bytes,
                 &piece.sha256,
-            )
-        };
-        let mut later: Vec<_> = backup.pieces.iter().rev().map(reader).collect();
-        Ok(Download {
-            current: later.pop().expect("a finished backup has a piece"),
-            later,
+            ),
+            later: Vec::new(),
             _counted: CountGuard::new(&ARCHIVE_READERS),
-        })
+        }
     }
 
     /// Downloads the schema history that was archived with a file, if any.

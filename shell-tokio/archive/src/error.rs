@@ -33,6 +33,13 @@ pub enum ArchiveError {
          archive, run `kingbus consumers remove {ARCHIVE}`"
     )]
     Empty { url: String },
+    #[error("{error}. The backup is still listed as usable: {also}")]
+    Unmarked {
+        error: Box<ArchiveError>,
+        also: Box<ArchiveError>,
+    },
+    #[error("{backup} was removed while it was running")]
+    Removed { backup: String },
     #[error("Cannot open the archive {url}: {why}")]
     Open { url: String, why: InvalidValue },
     #[error("{url} is not a valid path")]
@@ -74,6 +81,8 @@ pub enum ObjectFault {
     Truncated,
     #[error("it is corrupt after {read} of {all} bytes")]
     Corrupt { read: u64, all: u64 },
+    #[error("it was corrupted in transit. Try again")]
+    CorruptInTransit,
     #[error("the object is missing")]
     Missing,
     #[error("the object is in a cold storage class. Restore it with the provider's tools first")]

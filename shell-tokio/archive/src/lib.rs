@@ -6,6 +6,7 @@
 //! each node   Archive: the manifests ──> archive dump ──> Download ──> Replay ──> client
 //! ```
 
+mod backup_download;
 mod backups;
 pub mod blocks;
 pub mod bucket;
@@ -36,6 +37,7 @@ use kingbus_store::node::handle::{NODE_UNRESPONSIVE, NodeHandle};
 use kingbus_store::node::subscriptions::Subscription;
 use tokio::sync::watch::Receiver;
 
+pub use self::backup_download::BackupDownload;
 pub use self::backups::BackupUpload;
 pub use self::bucket::Bucket;
 pub use self::download::Download;

@@ -1,6 +1,7 @@
 //! Tests `backup create`, `list`, `fetch` and `remove`.
 
 use std::fs;
+use std::time::{Duration, SystemTime};
 
 use kingbus_harness::mysqld::Version;
 use kingbus_harness::{alerts, wait};
@@ -56,13 +57,19 @@ fn backup_exists_only_if_it_is_whole_and_fits_the_binlog() {
         !bytes.starts_with(&[0x28, 0xb5, 0x2f, 0xfd]),
         "it is encrypted, not a zstd frame"
     );
-    bytes[100] ^= 1;
-    fs::write(&piece, &bytes).expect("written");
-    operator.run("archive verify").expect(1, "corrupt");
     operator
         .run(&format!("backup remove {name}"))
         .expect(1, "only usable backup");
-    fs::write(&piece, &bytes[1..]).expect("written");
+    for (code, state) in [
+        (1, "checksum mismatch"),
+        (0, "can restore from"),
+        (1, "unusable"),
+    ] {
+        bytes[100] ^= 1;
+        fs::write(&piece, &bytes).expect("written");
+        operator.run("archive verify").expect(code, "");
+        operator.run("backup").expect(0, state);
+    }
     stage.write(&["DROP TABLE shop.legacy"]);
     stage.wait_alerts(&["backup-overdue", "recovery-gap"]);
     operator
@@ -111,6 +118,58 @@ fn slow_errant_killed_and_disturbed_dumps_are_not_trusted() {
     });
     outcome.expect(0, "DDL ran during the dump");
     operator.run("backup").expect(0, "usable, but DDL");
+
+    let earlier = stage.backup_objects();
+    for file in [&paused, &go] {
+        fs::remove_file(file).expect("it exists");
+    }
+    let outcome = operator.run_while(&create, || {
+        if paused.exists() && !go.exists() {
+            let started = stage
+                .backup_objects()
+                .into_iter()
+                .find(|name| !earlier.contains(name));
+            let name = started.expect("it has started").replace(".started", "");
+            operator
+                .run(&format!("backup remove {name}"))
+                .expect(0, "Removed");
+            fs::write(&go, "").expect("written");
+        }
+    });
+    outcome.expect(1, "was removed while it was running");
+    assert_eq!(stage.backup_objects().len(), earlier.len());
+}
+
+#[test]
+fn slow_corrupt_backup_does_not_replace_a_good_one() {
+    let stage = Stage::start("backup-expiry", Version::V8_4, "keep_for = \"1d\"\n");
+    let has = |name: &str, suffix: &str| stage.archive.join(format!("{name}.{suffix}")).exists();
+    // Expiry follows an upload.
+    let write = || stage.write(&["INSERT INTO shop.orders (item) VALUES ('rice')"]);
+    let good = stage.back_up("");
+    write();
+    let corrupt = stage.back_up("");
+    let piece = stage.archive.join(format!("{corrupt}.00000000.piece"));
+    let mut bytes = fs::read(&piece).expect("a piece");
+    bytes[100] ^= 1;
+    fs::write(&piece, &bytes).expect("written");
+    let old = SystemTime::now() - Duration::from_secs(2 * 86_400);
+    for name in stage.backup_objects() {
+        let file = fs::File::open(stage.archive.join(name)).expect("it exists");
+        file.set_modified(old).expect("it is ours");
+    }
+    wait::until("the corrupt backup has expired", || {
+        write();
+        (!has(&corrupt, "backup")).then_some(())
+    });
+    assert!(has(&good, "backup"));
+
+    let successor = stage.back_up("");
+    wait::until("the good backup is replaced", || {
+        write();
+        (!has(&good, "backup")).then_some(())
+    });
+    assert!(has(&successor, "checked"));
 }
 
 #[test]

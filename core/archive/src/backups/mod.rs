@@ -6,6 +6,9 @@
 //!
 //! A backup exists once its manifest does. The first object keeps its binlog from expiring in the meantime,
 //! and shows that the pieces are ours if it never finishes.
+//!
+//! Corruption that keeps a piece's size shows only when the piece is read. The reader then leaves a marker,
+//! so that every listing shows it.
 
 mod formats;
 mod recovery;
@@ -35,7 +38,9 @@ pub struct ListedBackup {
     pub backup: Arc<Backup>,
     /// When its last object was written, in Unix seconds by the storage's clock.
     pub written_s: u64,
-    /// Its first piece that is missing or has the wrong size.
+    /// When the leader last read all of it, by the same clock.
+    pub checked_s: Option<u64>,
+    /// Its first piece that is missing, has the wrong size, or is marked as corrupt.
     pub corruption: Option<Corruption>,
 }
 
@@ -43,11 +48,17 @@ impl Backups {
     pub(crate) fn add(&mut self, name: &ObjectName, read: &ManifestRead, objects: &Objects) {
         match read {
             ManifestRead::Backup(backup) => {
-                let own = objects_of(&backup.name, objects);
+                let mut own = objects_of(&backup.name, objects);
+                own.retain(|one| !matches!(one.kind, ObjectKind::Checked | ObjectKind::Corrupt(_)));
                 let written_us = own.iter().map(|name| objects[name].written_us).max();
+                let checked = objects.get(&backup.object(ObjectKind::Checked));
+                let checked_us = checked
+                    .map(|marker| marker.written_us)
+                    .filter(|us| Some(*us) >= written_us);
                 let listed = ListedBackup {
                     backup: backup.clone(),
                     written_s: written_us.unwrap_or(0) / 1_000_000,
+                    checked_s: checked_us.map(|us| us / 1_000_000),
                     corruption: corruption_in(backup, objects),
                 };
                 if name.kind == ObjectKind::Backup {
@@ -126,6 +137,13 @@ pub(crate) fn objects_of(backup: &str, objects: &Objects) -> Vec<ObjectName> {
 fn corruption_in(backup: &Backup, objects: &Objects) -> Option<Corruption> {
     backup.pieces.iter().find_map(|piece| {
         let object = backup.object(ObjectKind::Piece(piece.id));
-        Corruption::of_size(objects, object, Some(piece.object_bytes))
+        Corruption::of_size(objects, object.clone(), Some(piece.object_bytes)).or_else(|| {
+            let marker = objects.get(&backup.object(ObjectKind::Corrupt(piece.id)))?;
+            // A piece that is newer than its marker has been replaced.
+            (marker.written_us >= objects[&object].written_us).then(|| Corruption {
+                object,
+                reason: Some("checksum mismatch".to_owned()),
+            })
+        })
     })
 }

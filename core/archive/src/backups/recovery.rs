@@ -5,11 +5,14 @@ use std::sync::Arc;
 use kingbus_api::alert::Kind;
 use kingbus_binlog::gtid::GtidSet;
 
-use super::{Backups, DrillResult, ListedBackup};
+use super::{Backup, Backups, DrillResult, ListedBackup};
 use crate::{Contents, Corruption, LogState, Manifest, ObjectKind, ObjectName};
 
 /// An unfinished backup is deleted once nothing has been added to it for this long.
 const ABANDONED_S: u64 = 86_400;
+
+/// A backup replaces older ones only this long after the leader has read it.
+const CHECK_VALID_S: u64 = 86_400;
 
 /// The records of older drills are deleted.
 const DRILLS_KEPT: usize = 100;
@@ -124,6 +127,21 @@ impl<'a> Recovery<'a> {
         expired.map(|(_, listed)| &*listed.backup.name).collect()
     }
 
+    /// Returns the backup that is about to replace an intact one, unless the leader has just read it.
+    /// Nothing expires until it has.
+    pub fn backup_to_check(&self, keep_s: u64, unix_s: u64) -> Option<&'a Arc<Backup>> {
+        let mut all = self.backups.finished().iter();
+        let successor = all.clone().rfind(|listed| self.is_good(listed))?;
+        let now_s = self.contents.time_s(unix_s);
+        let is_checked = successor
+            .checked_s
+            .is_some_and(|at_s| now_s < at_s + CHECK_VALID_S);
+        let expired = self.expired_backups(keep_s, unix_s);
+        let replaces =
+            all.any(|one| one.corruption.is_none() && expired.contains(&&*one.backup.name));
+        (replaces && !is_checked).then_some(&successor.backup)
+    }
+
     /// Returns the binlog files to delete: those that are older than `keep_s`, up to the first that a
     /// remaining backup needs.
     pub(crate) fn expired_files(&self, keep_s: u64, unix_s: u64) -> &'a [Arc<Manifest>] {
@@ -224,6 +242,12 @@ impl<'a> Recovery<'a> {
 
     /// A backup within `keep_s` needs a little binlog from before it was finished, which is no problem.
     fn blocked_expiry(&self, keep_s: u64, unix_s: u64) -> Option<String> {
+        if let Some(backup) = self.backup_to_check(keep_s.saturating_add(CHECK_VALID_S), unix_s) {
+            return Some(format!(
+                "Nothing expires until the leader has read {}. See its server log.",
+                backup.name
+            ));
+        }
         let expired = self.expired_files(keep_s, unix_s).len();
         let first = self.old_files(keep_s, unix_s).get(expired)?;
         let cause = if let Some((object, reason)) = self.backups.unreadable().first() {

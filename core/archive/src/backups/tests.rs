@@ -84,7 +84,7 @@ const KEEPING: BackupPolicy = BackupPolicy {
 #[test]
 fn last_good_backup_and_its_binlog_outlive_keep_for() {
     type Change = fn(&mut Storage);
-    let successors: [(&str, Change); 6] = [
+    let successors: [(&str, Change); 7] = [
         ("none", |_| {}),
         ("unfinished", |storage| {
             add(storage, backup(6));
@@ -93,6 +93,11 @@ fn last_good_backup_and_its_binlog_outlive_keep_for() {
         ("corrupt", |storage| {
             add(storage, backup(6));
             storage.object("k6.00000000.piece").bytes = 7;
+        }),
+        ("marked as corrupt", |storage| {
+            add(storage, backup(6));
+            storage.put("k6.checked", None);
+            storage.put("k6.00000000.corrupt", None);
         }),
         ("with a caveat", |storage| {
             let caveat = Some("DDL".to_owned());
@@ -136,11 +141,49 @@ fn replaced_backup_expires_before_its_binlog() {
     successor.taken_s = 6_000;
     add(&mut storage, successor);
     add_drill(&mut storage, "k3", DrillResult::Equal, 7_000);
+    storage.put("k3.checked", None);
     assert_eq!(
         deleted(&storage, Cleanup::Expired),
         "k1.backup k1.00000000.piece k1.started b.1.zst b.1.json b.2.zst b.2.json"
     );
     assert_eq!(alerts(&storage, KEEPING), []);
+}
+
+#[test]
+fn successor_is_read_before_anything_expires() {
+    let mut storage = storage();
+    let to_check = |storage: &Storage| {
+        let (contents, log) = (storage.contents(), leader_from(6));
+        let backup = Recovery::new(&contents, Some(&log)).backup_to_check(KEEP_S, NOW_S);
+        backup.map(|backup| backup.name.clone())
+    };
+    add(&mut storage, backup(6));
+    assert_eq!(to_check(&storage), None, "it replaces none");
+    add(&mut storage, backup(2));
+    storage.set_clock_s(7_000);
+    assert_eq!(to_check(&storage).as_deref(), Some("k6"));
+    assert_eq!(deleted(&storage, Cleanup::Expired), "");
+
+    storage.put("k6.00000000.corrupt", None);
+    assert_eq!(to_check(&storage), None);
+    storage.put("k6.checked", None);
+    storage.put("k6.00000000.piece", None);
+    assert_eq!(
+        to_check(&storage).as_deref(),
+        Some("k6"),
+        "its piece is newer than both markers"
+    );
+    storage.put("k6.checked", None);
+    assert!(deleted(&storage, Cleanup::Expired).starts_with("k2.backup"));
+
+    storage.set_clock_s(100_000);
+    storage.close(9);
+    let (contents, log) = (storage.contents(), leader_from(6));
+    let alerts = Recovery::new(&contents, Some(&log)).alerts(KEEPING, 100_000);
+    assert!(
+        alerts[0].1.contains("until the leader has read k6"),
+        "{alerts:?}"
+    );
 }
 
 #[test]

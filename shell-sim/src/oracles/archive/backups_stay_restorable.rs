@@ -40,7 +40,8 @@ pub fn backup_may_be_deleted(
     let Some(stored) = bucket.objects.get(name) else {
         return Ok(());
     };
-    if stored.listed.written_us >= expiry_us {
+    let is_marker = matches!(name.kind, ObjectKind::Checked | ObjectKind::Corrupt(_));
+    if stored.listed.written_us >= expiry_us && !is_marker {
         return wrong(node, format!("deletes {name}, which has not expired"));
     }
     let Some(own) = bucket.backups().find(|backup| backup.name == name.file) else {

@@ -1,4 +1,5 @@
-//! Takes backups into the archive. Some of them never finish, and some lose a piece.
+//! Takes backups into the archive. Some of them never finish, and in some a piece is lost or
+//! silently corrupt.
 
 use std::sync::Arc;
 
@@ -15,7 +16,8 @@ use crate::rng::Rng;
 const DURATION_US_MAX: u64 = 900_000;
 
 const INTERRUPTED_PPM: u64 = 200_000;
-const CORRUPT_PPM: u64 = 200_000;
+const LOST_PPM: u64 = 150_000;
+const CORRUPT_PPM: u64 = 250_000;
 
 pub(super) struct Backups {
     rng: Rng,
@@ -48,26 +50,33 @@ impl Backups {
             gtids: env.oracles.history.executed().clone(),
             ..Backup::default()
         };
-        put(env, 0, &backup, ObjectKind::Started);
+        put(env, 0, &backup, ObjectKind::Started, true);
         let duration_us = self.rng.below(DURATION_US_MAX);
-        if !self.rng.chance(CORRUPT_PPM) {
-            put(env, duration_us / 2, &backup, ObjectKind::Piece(0));
+        if !self.rng.chance(LOST_PPM) {
+            let is_sound = !self.rng.chance(CORRUPT_PPM);
+            put(
+                env,
+                duration_us / 2,
+                &backup,
+                ObjectKind::Piece(0),
+                is_sound,
+            );
         }
         backup.pieces.push(Part {
             object_bytes: OBJECT_BYTES,
             ..Part::default()
         });
         if !self.rng.chance(INTERRUPTED_PPM) {
-            put(env, duration_us + 1, &backup, ObjectKind::Backup);
+            put(env, duration_us + 1, &backup, ObjectKind::Backup, true);
         }
         Ok(())
     }
 }
 
-fn put(env: &mut Env<'_>, after_us: u64, backup: &Backup, kind: ObjectKind) {
+fn put(env: &mut Env<'_>, after_us: u64, backup: &Backup, kind: ObjectKind, is_sound: bool) {
     let (name, body) = (backup.object(kind), Body::Backup(Arc::new(backup.clone())));
     env.after(after_us, move |store: &mut Store, env| {
-        store.bucket.put(name, body, true, unix_us(env));
+        store.bucket.put(name, body, is_sound, unix_us(env));
         Ok(())
     });
 }

@@ -42,6 +42,7 @@ pub(crate) const WORKLOAD: Registration = Registration {
     faults: Some(FaultSyntax::of::<ArchiveFault>().enabled_by("archiver_ms")),
     probes: &[
         ("archive_backup_expired", Rate::Expected),
+        ("archive_backup_found_corrupt", Rate::Expected),
         ("archive_diverged", Rate::Expected),
         ("archive_file_swapped", Rate::Expected),
         ("archive_of_another_cluster", Rate::Expected),

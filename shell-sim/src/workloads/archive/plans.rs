@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use kingbus_archive::{
     Archiver, Cleanup, Contents, FORMAT, LastScn, LogState, Manifest, Object, ObjectName, Part,
-    Round, Transfer, Verifier, check_chain, check_owner,
+    Recovery, Round, Transfer, Verifier, check_chain, check_owner,
 };
 use kingbus_base::types::Index;
 use kingbus_binlog::gtid::GtidSet;
@@ -250,6 +250,9 @@ impl NodeArchiver {
             .is_some_and(|round| round.is_current(log));
         let mut steps = Vec::new();
         if is_current && check_owner(contents, CLUSTER, log).is_ok() {
+            let recovery = Recovery::new(contents, Some(log));
+            let unchecked = keep_s.and_then(|keep_s| recovery.backup_to_check(keep_s, age.1));
+            steps.extend(unchecked.map(|backup| Step::Store(Request::CheckBackup(backup.clone()))));
             for cleanup in [Cleanup::Expired, Cleanup::Superseded] {
                 let names = self.archiver.deletions(cleanup, contents, log, age, now_ms);
                 steps.extend(

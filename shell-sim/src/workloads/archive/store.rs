@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kingbus_api::status::Status;
-use kingbus_archive::{Conflict, Contents, FORMAT, Manifest, Object, ObjectName};
+use kingbus_archive::{
+    Backup, Conflict, Contents, FORMAT, Manifest, Object, ObjectKind, ObjectName,
+};
 use kingbus_base::types::Index;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_node::io::{AdminEffect, Effect};
@@ -55,6 +57,8 @@ pub(super) enum Request {
         overwrites: bool,
     },
     Verify(Arc<Manifest>),
+    /// Reads a backup, and marks it as checked or corrupt.
+    CheckBackup(Arc<Backup>),
     Delete(ObjectName),
 }
 
@@ -235,6 +239,22 @@ impl Store {
                 self.read_back(name)
             }
             Request::Verify(file) => Ok(self.verify(file)),
+            Request::CheckBackup(backup) => {
+                let is_sound = self.bucket.is_sound(&backup.object(ObjectKind::Piece(0)));
+                env.probes.hit_if(!is_sound, "archive_backup_found_corrupt");
+                let kind = if is_sound {
+                    ObjectKind::Checked
+                } else {
+                    ObjectKind::Corrupt(0)
+                };
+                self.bucket.put(
+                    backup.object(kind),
+                    Body::Backup(backup),
+                    true,
+                    unix_us(env),
+                );
+                Ok(Response::Done)
+            }
             Request::Delete(name) => {
                 self.delete(env, node, &name)?;
                 Ok(Response::Done)

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use clap::{Args, Subcommand};
-use kingbus_archive::{Backup, FileScanner, Inventory, ListedBackup, Manifest, RetainedStart};
-use kingbus_archive_storage::{Bucket, Download, Manifests};
+use kingbus_archive::{FileScanner, Inventory, ListedBackup, Manifest, ObjectKind, RetainedStart};
+use kingbus_archive_storage::{BackupDownload, Bucket, Download, Manifests};
 use kingbus_host::ArchiveId;
 use kingbus_platform::config::{self, user_input};
 use kingbus_store::disk::copies;
@@ -309,19 +309,32 @@ pub(crate) async fn verify(
         .iter()
         .map(|listed| listed.backup.bytes());
     let mut progress = Progress::new(sizes.fold(0, u64::saturating_add), rate);
-    for ListedBackup { backup, .. } in backups.finished() {
-        match check_backup(bucket, backup, &mut progress).await {
-            Ok(()) => progress.say(&format!("{} in the archive: OK", backup.name))?,
+    for listed in backups.finished() {
+        match check_backup(bucket, listed, &mut progress).await {
+            Ok(()) => progress.say(&format!("{} in the archive: OK", listed.backup.name))?,
             Err(error) => problems.push(format!("{error:#}")),
         }
     }
     Ok((files.len(), problems))
 }
 
-async fn check_backup(bucket: &Bucket, backup: &Backup, progress: &mut Progress) -> Result<()> {
-    let mut download = Download::of_backup(bucket, backup)?;
+async fn check_backup(
+    bucket: &Bucket,
+    listed: &ListedBackup,
+    progress: &mut Progress,
+) -> Result<()> {
+    let backup = &listed.backup;
+    let mut download = BackupDownload::new(bucket, backup)?;
     while let Some(block) = download.next().await? {
         progress.add(&backup.name, block.len());
+    }
+    // It has been repaired, perhaps with a copy that has kept its old time.
+    if listed.corruption.is_some() {
+        for piece in &backup.pieces {
+            bucket
+                .delete(&backup.object(ObjectKind::Corrupt(piece.id)))
+                .await?;
+        }
     }
     Ok(())
 }

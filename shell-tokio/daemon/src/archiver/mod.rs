@@ -41,6 +41,8 @@ pub(crate) struct Uploads {
     thread: OnceLock<Executor>,
     uploading: Semaphore,
     verifying: Semaphore,
+    /// One backup is read at a time.
+    checking: Semaphore,
 }
 
 impl Default for Uploads {
@@ -49,6 +51,7 @@ impl Default for Uploads {
             thread: OnceLock::new(),
             uploading: Semaphore::new(TURNS_MAX),
             verifying: Semaphore::new(TURNS_MAX),
+            checking: Semaphore::new(1),
         }
     }
 }
@@ -70,6 +73,7 @@ pub(crate) async fn run(
         lister: node.events.subscribe(affects_archiving),
         reporter: node.events.subscribe(affects_archiving),
         verification: node.events.subscribe(|_| false),
+        backup_checks: node.events.subscribe(|_| false),
         node,
         dumps,
         schemas,
@@ -78,7 +82,12 @@ pub(crate) async fn run(
         throttle: Throttle::default(),
         uploads,
     });
-    for task in [&shared.rounds, &shared.reporter, &shared.verification] {
+    for task in [
+        &shared.rounds,
+        &shared.reporter,
+        &shared.verification,
+        &shared.backup_checks,
+    ] {
         shared.archive().wake_on_listing(task.clone());
     }
     shared
@@ -114,6 +123,7 @@ async fn run_tasks(shared: &Arc<Shared>, cluster: Uuid) {
             _ = stop => {}
             () = rounds.run() => {}
             () = verification::run(&own) => {}
+            () = verification::check_backups(&own) => {}
         }
     });
     let (lister, reporter, mut tasks) = (shared.clone(), shared.clone(), JoinSet::new());
@@ -158,6 +168,8 @@ struct Shared {
     reporter: Subscription,
     /// Wakes the task that reads archived files again.
     verification: Subscription,
+    /// Wakes the task that reads backups.
+    backup_checks: Subscription,
     started: Instant,
     /// Why the last round failed.
     error: Mutex<Option<String>>,

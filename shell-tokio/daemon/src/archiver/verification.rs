@@ -1,19 +1,24 @@
-//! Reads archived files again on the leader, and tells the node whether a purge may proceed.
+//! Reads archived files again on the leader, and tells the node whether a purge may proceed. It also
+//! reads a backup before that replaces others.
 
 use std::time::Duration;
 
 use kingbus_api::status::Status;
-use kingbus_archive::{LogState, Manifest, Verifier};
+use kingbus_archive::{LogState, Manifest, Recovery, Verifier};
 use kingbus_archive_storage::{ArchiveError, Bucket, Download, Listing};
 use kingbus_base::types::Index;
+use kingbus_platform::os;
 use tokio::time::sleep;
-use tracing::warn;
+use tracing::{info, warn};
 
 use super::Shared;
 use crate::archiver::error::ArchiverError;
 
 /// Delay after a failure, unless a purge is waiting.
 const RETRY_DELAY: Duration = Duration::from_secs(60);
+
+/// Delay after a backup could not be read, since each attempt may transfer most of it.
+const BACKUP_RETRY_DELAY: Duration = Duration::from_secs(900);
 
 /// Answers the node's requests, and after each listing reads the files that have been modified.
 pub(super) async fn run(shared: &Shared) {
@@ -44,6 +49,45 @@ pub(super) async fn run(shared: &Shared) {
                 .await;
         }
     }
+}
+
+/// A backup can take hours to read, for which no purge must wait.
+pub(super) async fn check_backups(shared: &Shared) {
+    loop {
+        shared.backup_checks.wait().await;
+        let Some(status) = shared.node.next_status().await else {
+            return;
+        };
+        if let Err(error) = check_backup(shared, &status).await {
+            warn!("{error}");
+            if !error.is_lost() {
+                sleep(BACKUP_RETRY_DELAY).await;
+            }
+        }
+    }
+}
+
+async fn check_backup(shared: &Shared, status: &Status) -> Result<(), ArchiveError> {
+    let log = LogState::from(status);
+    let Some(Listing {
+        bucket, contents, ..
+    }) = shared.archive().seen().filter(|_| log.is_leader)
+    else {
+        return Ok(());
+    };
+    let (keep_s, recovery) = (
+        bucket.settings().keep_s,
+        Recovery::new(&contents, Some(&log)),
+    );
+    let Some(backup) = keep_s.and_then(|keep_s| recovery.backup_to_check(keep_s, os::unix_time()))
+    else {
+        return Ok(());
+    };
+    let _turn = shared.uploads.checking.acquire().await;
+    info!("Reading {} before older backups expire", backup.name);
+    let checked = bucket.reopen()?.check_backup(backup).await;
+    shared.archive().list(status).await?;
+    checked
 }
 
 async fn verify(

@@ -12,7 +12,7 @@ use kingbus_admin_api::cdc::WantedTables;
 use kingbus_admin_api::endpoints;
 use kingbus_api::schema::KnownTable;
 use kingbus_archive::Backup;
-use kingbus_archive_storage::{Bucket, Download};
+use kingbus_archive_storage::{BackupDownload, Bucket};
 use kingbus_base::version::Version;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::failover_state;
@@ -135,8 +135,8 @@ impl<'a> Job<'a> {
                 .and_then(|()| Ok(load.finish(&backup.gtids)?));
             loaded.map_err(|error| {
                 anyhow!(
-                    "{error:#}\nThe load is incomplete. Start again with an empty server. If the \
-                     backup is corrupt, select another with --backup, and remove this one."
+                    "{error:#}\nThe load is incomplete. Start again with an empty server. A corrupt \
+                     backup is not chosen again, and --backup selects another."
                 )
             })
         })?;
@@ -254,7 +254,7 @@ pub(crate) fn download(
 ) -> Result<()> {
     block_on(async {
         // Connections do not outlive the runtime that has opened them.
-        let mut download = Download::of_backup(&bucket.reopen()?, backup)?;
+        let mut download = BackupDownload::new(&bucket.reopen()?, backup)?;
         let mut progress = progress::Progress::new(backup.bytes(), None);
         while let Some(block) = download.next().await? {
             progress.add(&backup.name, block.len());
