@@ -83,10 +83,25 @@ pub struct SelectedTable {
     pub definition: Option<u64>,
     /// In a scan, the cascades from it that the schema history has at this point.
     pub cascades: Vec<Cascade>,
+    /// In a scan, its children at other times that a delete is known not to reach at this point.
+    pub unlinked_children: Vec<Name>,
     pub(crate) lacks_precision: bool,
 }
 
 impl SelectedTable {
+    /// Returns the first transaction for which they may be different.
+    fn set_cascades(&mut self, schema: &SchemaFollower, name: &Name, number: u64) -> u64 {
+        let Some(history) = schema.history() else {
+            return u64::MAX;
+        };
+        self.cascades = history.cascades_from(name, number);
+        self.cascades
+            .retain(|cascade| history.at(&cascade.table, number).0.is_some());
+        let (unlinked, expires) = history.unlinked_children(name, number);
+        self.unlinked_children = unlinked;
+        expires
+    }
+
     /// Returns the table as the consumer sees it.
     pub fn visible(&self) -> &Table {
         if let Some(masks) = &self.masks {
@@ -224,7 +239,7 @@ impl Tables {
         if let Some(name) = &name {
             self.parsed += 1;
             self.scope.follow_schema(schema, number);
-            let (definition, expires) = schema.at(name, number);
+            let (definition, mut expires) = schema.at(name, number);
             let mut needs_definition = false;
             let table = Table::parse(body, flavor)
                 .map_err(TableError::Map)
@@ -257,7 +272,7 @@ impl Tables {
                     selected.lacks_precision = lacks_precision;
                     if self.is_scan {
                         selected.definition = definition.map(Definition::fingerprint);
-                        selected.cascades = known_cascades(schema, name, number);
+                        expires = expires.min(selected.set_cascades(schema, name, number));
                     }
                     Ok(selected)
                 });
@@ -368,6 +383,7 @@ impl Tables {
             serial: self.parsed,
             definition: None,
             cascades: Vec::new(),
+            unlinked_children: Vec::new(),
             lacks_precision: false,
         }
     }
@@ -399,15 +415,6 @@ impl Tables {
         reduced.key = key.unwrap_or_default();
         Ok((reduced, kept))
     }
-}
-
-fn known_cascades(schema: &SchemaFollower, parent: &Name, number: u64) -> Vec<Cascade> {
-    let all = schema
-        .history()
-        .map(|history| history.cascades_from(parent, number));
-    let mut all = all.unwrap_or_default();
-    all.retain(|cascade| schema.at(&cascade.table, number).0.is_some());
-    all
 }
 
 /// A definition that was read from the source may apply only from the next transaction on.

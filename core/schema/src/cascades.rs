@@ -81,6 +81,28 @@ impl History {
         cascades.into_values().collect()
     }
 
+    /// Returns the tables that have an action on `parent` at some time, but that a delete in transaction
+    /// `number` is known not to reach. The number is the first later transaction at which any child changes.
+    pub fn unlinked_children(&self, parent: &Name, number: u64) -> (Vec<Name>, u64) {
+        let parent = self.key(parent);
+        let children = || self.children(Some(parent.clone()));
+        let changes = children()
+            .chain(self.children(None))
+            .map(|child| self.at(child, number).1);
+        let linked = self.references_to(&parent, number);
+        let unlinked = children().filter(|child| {
+            !self.lacks_foreign_keys
+                && !self.has_unknown_parent(child, self.state_at(child, number))
+                && !linked
+                    .iter()
+                    .any(|(one, key)| one == child && RowChange::Delete.through(key).is_some())
+        });
+        (
+            unlinked.cloned().collect(),
+            changes.min().unwrap_or(u64::MAX),
+        )
+    }
+
     /// Returns all tables whose rows any write to this database may change through foreign keys.
     pub fn cascades_from_database(&self, database: &str, number: u64) -> BTreeSet<Name> {
         // No table has this name, so it leads only to the children of unknown parents.

@@ -496,6 +496,7 @@ fn describe(selected: &SelectedTable, flags: Flags, absent: Vec<usize>) -> Logge
         flags: Some(flags),
         absent,
         cascades: cascades.collect(),
+        unlinked_children: selected.unlinked_children.clone(),
     }
 }
 

@@ -37,6 +37,9 @@ pub(crate) struct LoggedTable {
     /// The foreign key actions that these rows could trigger at the time, as far as they are known.
     #[serde(default)]
     pub(crate) cascades: Vec<LoggedCascade>,
+    /// The tables that a delete is known not to have reached, whatever their foreign keys are today.
+    #[serde(default)]
+    pub(crate) unlinked_children: Vec<Name>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

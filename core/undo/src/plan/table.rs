@@ -174,7 +174,7 @@ impl Table {
             let key = &children.reference.key;
             let mut add =
                 |rule: &str| all.push((Obstacle::Cascades, format!("{} has {rule}", key.child.1)));
-            if self.usage.deletes > 0 && self.has_unlogged_cascades() {
+            if self.hides_deletes_from(&key.child) {
                 match key.on_delete {
                     ReferentialAction::Cascade => add("ON DELETE CASCADE"),
                     ReferentialAction::SetNull => add("ON DELETE SET NULL"),
@@ -214,11 +214,18 @@ impl Table {
 
     fn loses(&self, children: &Children) -> bool {
         let acts = children.reference.key.on_delete != ReferentialAction::Restrict;
-        acts && self.usage.deletes > 0 && self.has_unlogged_cascades()
+        acts && self.hides_deletes_from(&children.reference.key.child)
             || matches!(
                 children.key_change,
                 KeyChange::Nulled | KeyChange::Irreversible(_)
             )
+    }
+
+    /// Whether the binlog would not show what its deletes did to a table that has an action on it today.
+    fn hides_deletes_from(&self, child: &Name) -> bool {
+        self.usage.deletes > 0
+            && self.has_unlogged_cascades()
+            && !self.usage.logged.unlinked_children.contains(child)
     }
 
     /// Returns the tables that unlogged cascades could reach at the time, and that today's children do not
