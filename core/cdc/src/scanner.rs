@@ -54,7 +54,13 @@ pub trait Scanner: Debug + Send + Sync {
     fn statement_target(&mut self, _: &Name) {}
 
     /// Takes a statement-format write to a tool's table, or to a database of which nothing is selected.
-    fn unrelated_statement(&mut self, out: &mut Vec<u8>, of: &Transaction, _table: &Name) {
+    fn unrelated_statement(
+        &mut self,
+        out: &mut Vec<u8>,
+        of: &Transaction,
+        _table: &Name,
+        _is_tool: bool,
+    ) {
         self.other(out, of, Op::Statement, ("", None), None);
     }
 

@@ -405,7 +405,13 @@ impl Scanner for Extractor {
         self.statement_target = Some(table.clone());
     }
 
-    fn unrelated_statement(&mut self, out: &mut Vec<u8>, of: &Transaction, table: &Name) {
+    fn unrelated_statement(
+        &mut self,
+        out: &mut Vec<u8>,
+        of: &Transaction,
+        table: &Name,
+        _is_tool: bool,
+    ) {
         if self.wants(of) {
             self.note(out, of, NoteKind::Omitted, table.clone());
         }

@@ -74,10 +74,12 @@ impl Decoder {
             if self.folds_case {
                 name = (fold_case(&name.0), fold_case(&name.1));
             }
-            let is_unrelated = self.is_unrelated(&name);
+            let is_tool = self.is_tool_table(&name);
+            // Triggers and foreign keys rarely lead to another database.
+            let is_unrelated = is_tool || !self.tables.scope.filter.wants_some_of(&name.0);
             let scanner = self.lines.scanner.as_mut().expect("it is a scan");
             if is_unrelated {
-                return scanner.unrelated_statement(out, &self.lines.transaction, &name);
+                return scanner.unrelated_statement(out, &self.lines.transaction, &name, is_tool);
             }
             scanner.statement_target(&name);
         }
@@ -91,14 +93,13 @@ impl Decoder {
         }
     }
 
-    /// Triggers and foreign keys rarely lead to another database.
-    fn is_unrelated(&self, name: &Name) -> bool {
+    /// A table that is selected alone is the user's.
+    fn is_tool_table(&self, name: &Name) -> bool {
         let filter = &self.tables.scope.filter;
         let (definition, _) = self.schema.at(name, self.scn().number());
         let columns = definition.iter().flat_map(|known| &known.columns);
-        !filter.wants_some_of(&name.0)
-            || filter.single_table().as_ref() != Some(name)
-                && tool_tables::contains(name, columns.map(|column| &*column.name))
+        filter.single_table().as_ref() != Some(name)
+            && tool_tables::contains(name, columns.map(|column| &*column.name))
     }
 
     fn is_service_write(&self, statement: &Statement<'_>) -> bool {

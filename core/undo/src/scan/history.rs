@@ -1,7 +1,7 @@
 //! Finds the changes of one key.
 //!
 //! A line is `H[ordinal, had_key, has_key, change, empties_table]`, `K"text"` if the key does not fit the
-//! table, or `S` for a statement-format write to an unrelated table.
+//! table, or `S[scn, is_tool]` for a statement-format write to another database or to a tool's table.
 
 use kingbus_cdc::line::{Op, Transaction};
 use kingbus_cdc::scanner::Scanner;
@@ -134,8 +134,14 @@ impl Scanner for Finder {
         out.extend_from_slice(b"},false]\n");
     }
 
-    fn unrelated_statement(&mut self, out: &mut Vec<u8>, _: &Transaction, _: &Name) {
-        out.extend_from_slice(b"S\n");
+    fn unrelated_statement(
+        &mut self,
+        out: &mut Vec<u8>,
+        of: &Transaction,
+        _: &Name,
+        is_tool: bool,
+    ) {
+        put_tagged(out, b'S', &(of.scn, is_tool));
     }
 
     fn other(

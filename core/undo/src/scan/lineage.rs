@@ -50,10 +50,16 @@ pub struct Lineage {
     mismatch: Option<String>,
     truncated: bool,
     unrelated_statements: u64,
+    /// The transaction after which the row's state is wanted.
+    as_of: Option<u64>,
+    /// The nearest statement-format writes to other databases, up to `as_of` and after it. Their triggers
+    /// may have changed the row.
+    statement_before: Option<u64>,
+    statement_after: Option<u64>,
 }
 
 impl Lineage {
-    pub fn new(key: RowKey) -> Lineage {
+    pub fn new(key: RowKey, as_of: Option<Scn>) -> Lineage {
         Lineage {
             searches: [(key, Wanted::All)].into(),
             searched: 0,
@@ -63,6 +69,9 @@ impl Lineage {
             mismatch: None,
             truncated: false,
             unrelated_statements: 0,
+            as_of: as_of.map(Scn::number),
+            statement_before: None,
+            statement_after: None,
         }
     }
 
@@ -85,8 +94,12 @@ impl Lineage {
     pub fn take(&mut self, line: &[u8]) -> Result<(), Refusal> {
         if line.starts_with(b"K") {
             self.mismatch = Some(tagged(line)?);
-        } else if line == b"S" {
+        } else if line.starts_with(b"S") {
+            let (scn, is_tool): (Scn, bool) = tagged(line)?;
             self.unrelated_statements += u64::from(self.searched == 0);
+            if !is_tool {
+                self.note_statement(scn.number());
+            }
         } else if stream_line(line)?.is_none() {
             let (ordinal, had_key, has_key, change, empties_table): (_, _, _, RowChange, _) =
                 tagged(line)?;
@@ -104,6 +117,17 @@ impl Lineage {
             });
         }
         Ok(())
+    }
+
+    fn note_statement(&mut self, number: u64) {
+        if Some(number) <= self.as_of {
+            self.statement_before = self.statement_before.max(Some(number));
+        } else {
+            self.statement_after = Some(
+                self.statement_after
+                    .map_or(number, |first| first.min(number)),
+            );
+        }
     }
 
     /// Drops a quarter of the events' bytes. Of consecutive statements, the first stays to mark the gap.
@@ -155,17 +179,21 @@ impl Lineage {
     }
 
     /// Returns the history, with the row as it was after the transaction `as_of`.
-    pub fn finish(self, as_of: Option<Scn>) -> Result<RowHistory, Refusal> {
+    pub fn finish(self) -> Result<RowHistory, Refusal> {
         let events: Vec<Event> = self.history.into_values().collect();
         if let Some(text) = self.mismatch.filter(|_| !events.iter().any(Event::is_row)) {
             return Err(Refusal::new(ErrorCode::InvalidRequest, text));
         }
-        let state = |scn: Scn| match events.partition_point(|event| event.place.0 <= scn.number()) {
+        let state = |number: u64| match events.partition_point(|event| event.place.0 <= number) {
             0 if self.truncated => RowState::default(),
-            at => state(events.split_at(at)),
+            at => state(
+                events.split_at(at),
+                self.statement_before,
+                self.statement_after,
+            ),
         };
         Ok(RowHistory {
-            as_of: as_of.map(state),
+            as_of: self.as_of.map(state),
             changes: events.into_iter().map(|event| event.change).collect(),
             unrelated_statements: self.unrelated_statements,
             truncated: self.truncated || !self.searches.is_empty(),
@@ -205,13 +233,17 @@ impl Event {
 }
 
 /// Derives a row's state from the last image before some time, or else from the first one after it.
-fn state((earlier, later): (&[Event], &[Event])) -> RowState {
+fn state(
+    (earlier, later): (&[Event], &[Event]),
+    statement_before: Option<u64>,
+    statement_after: Option<u64>,
+) -> RowState {
     // A row that has the key at that time takes precedence over one that had it before.
     let holder = earlier
         .iter()
         .rposition(|event| event.had_key || event.has_key || event.empties_table);
     let last = holder.filter(|at| earlier[*at].has_key);
-    let (row, between) = match last.or_else(|| {
+    let (row, between, has_statement) = match last.or_else(|| {
         earlier
             .iter()
             .rposition(|event| event.is_row() || event.empties_table)
@@ -221,6 +253,7 @@ fn state((earlier, later): (&[Event], &[Event])) -> RowState {
             (
                 after.map(|after| before.into_iter().flatten().chain(after).collect()),
                 &earlier[at + usize::from(!earlier[at].is_row())..],
+                statement_before >= Some(earlier[at].place.0),
             )
         }
         None => match later
@@ -228,22 +261,27 @@ fn state((earlier, later): (&[Event], &[Event])) -> RowState {
             .take_while(|event| !event.empties_table)
             .position(Event::is_row)
         {
-            Some(at) => (later[at].change.before.clone(), &later[..=at]),
+            Some(at) => (
+                later[at].change.before.clone(),
+                &later[..=at],
+                statement_after.is_some_and(|number| number <= later[at].place.0),
+            ),
             None => return RowState::default(),
         },
     };
     RowState {
         exists: Some(row.is_some()),
         row,
-        uncertain: between
-            .iter()
-            .any(|event| !event.is_row() || event.change.text.is_some()),
+        uncertain: has_statement
+            || between
+                .iter()
+                .any(|event| !event.is_row() || event.change.text.is_some()),
     }
 }
 
 #[test]
 fn statements_do_not_displace_a_row() {
-    let mut lineage = Lineage::new("7".parse().unwrap());
+    let mut lineage = Lineage::new("7".parse().unwrap(), None);
     let line = |scn: u64, has_key: bool, rest: &str| {
         format!(r#"H[1,{has_key},{has_key},{{"scn":{scn},"gtid":"","at":"",{rest}}},false]"#)
     };
@@ -256,7 +294,28 @@ fn statements_do_not_displace_a_row() {
             .unwrap();
     }
     lineage.end_search();
-    let history = lineage.finish(None).unwrap();
+    let history = lineage.finish().unwrap();
     assert!(history.truncated && history.changes.len() < 5_000);
     assert_eq!(history.changes[0].op, "update");
+}
+
+#[test]
+fn statement_in_another_database_makes_a_state_uncertain_unless_it_is_a_tools() {
+    let update = r#"H[1,true,true,{"scn":5,"gtid":"","at":"","op":"update","key":{"id":7}},false]"#;
+    for (statement, as_of, is_uncertain) in [
+        ("S[7,false]", 8, true),
+        ("S[7,true]", 8, false),
+        ("S[7,false]", 6, false),
+        ("S[3,false]", 6, false),
+        ("S[3,false]", 2, true),
+        ("S[3,false]", 3, false),
+    ] {
+        let mut lineage = Lineage::new("7".parse().unwrap(), Some(Scn(as_of)));
+        for line in [update, statement] {
+            lineage.take(line.as_bytes()).unwrap();
+        }
+        lineage.end_search();
+        let state = lineage.finish().unwrap().as_of.unwrap();
+        assert_eq!(state.uncertain, is_uncertain, "{statement} {as_of}");
+    }
 }

@@ -114,7 +114,7 @@ impl Scanner for Counter {
         }
     }
 
-    fn unrelated_statement(&mut self, _: &mut Vec<u8>, _: &Transaction, _: &Name) {
+    fn unrelated_statement(&mut self, _: &mut Vec<u8>, _: &Transaction, _: &Name, _: bool) {
         self.top.unrelated_statements += 1;
     }
 

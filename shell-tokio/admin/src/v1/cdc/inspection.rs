@@ -86,7 +86,7 @@ pub(crate) async fn history(
         .ok_or("table: give one DATABASE.TABLE, without wildcards")?;
     let privileges = privileges.map(|one| one.0).unwrap_or_default();
     super::changes::check_privileges(&filter, &privileges, folds_case)?;
-    let mut lineage = Lineage::new(query.key.parse()?);
+    let key = query.key.parse()?;
     let stale = if privileges.is_all() {
         super::freshness::check(&streams).await?.stale
     } else {
@@ -97,6 +97,7 @@ pub(crate) async fn history(
         Some(text) => Some(last(&streams, "as_of", text).await?),
         None => None,
     };
+    let mut lineage = Lineage::new(key, as_of.map(Scn));
     if as_of.is_some_and(|last| {
         last + 1 < *wanted.start() || last > *wanted.end() && query.until.is_some()
     }) {
@@ -147,7 +148,7 @@ pub(crate) async fn history(
         }
         lineage.end_search();
     }
-    let mut history = lineage.finish(as_of.map(Scn))?;
+    let mut history = lineage.finish()?;
     if let Some(wanted) = query.connection {
         let changes = &mut history.changes;
         changes.retain(|change| change.connection.is_none_or(|id| id == wanted));
