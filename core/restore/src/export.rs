@@ -6,12 +6,13 @@
 use std::fmt::{self, Write as _};
 use std::str::FromStr;
 
+use kingbus_api::schema::KnownTable;
 use kingbus_base::invalid::InvalidValue;
 use kingbus_base::reader::Reader;
 use kingbus_base::sql::identifier;
 use kingbus_cdc::snapshot::read_row;
 use kingbus_rows::sql;
-use kingbus_schema::Name;
+use kingbus_schema::{Name, fold_case};
 use kingbus_source::Release;
 
 use crate::error::RestoreError;
@@ -30,9 +31,14 @@ const INSERT_BYTES: usize = 512 << 10;
 
 const NAME_CHARS_MAX: usize = 64;
 
-/// A table to export, as `DB.TABLE` or `DB.TABLE=NEW_NAME`.
+/// The databases that have objects other than tables and triggers.
+const OTHER_OBJECTS: &str = "SELECT TABLE_SCHEMA FROM information_schema.views UNION SELECT ROUTINE_SCHEMA \
+    FROM information_schema.routines UNION SELECT EVENT_SCHEMA FROM information_schema.events";
+
+/// A table to export, as `DB.TABLE` or `DB.TABLE=NEW_NAME`, or all tables of a database, as `DB.*`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExportedTable {
+    /// The table's name is empty for all tables.
     pub name: Name,
     pub new_name: Option<String>,
 }
@@ -42,10 +48,15 @@ pub struct Export {
     pub start: String,
     pub tables: Vec<TableExport>,
     pub end: String,
+    /// The databases that are wanted whole, and whose views, routines or events the file does not have.
+    pub incomplete_databases: Vec<String>,
 }
 
 /// Turns the result of `select` into `INSERT` statements.
 pub struct TableExport {
+    pub table: ExportedTable,
+    /// Whether it has a column that a dump can round.
+    pub has_floats: bool,
     pub select: String,
     pub rows: u64,
     insert: String,
@@ -80,9 +91,22 @@ impl Export {
             ),
             tables: Vec::new(),
             end: String::new(),
+            incomplete_databases: Vec::new(),
         };
         let mut definitions = String::new();
-        for table in tables {
+        let whole = Vec::from_iter(
+            tables
+                .iter()
+                .filter(|table| table.is_database())
+                .map(|table| &table.name.0),
+        );
+        if !whole.is_empty() {
+            export.incomplete_databases = server.rows(OTHER_OBJECTS)?.concat();
+            export
+                .incomplete_databases
+                .retain(|name| whole.contains(&name));
+        }
+        for table in &expand(server, tables)? {
             let columns = columns(server, &table.name)?;
             let (database, new_name) = (&table.name.0, table.target());
             let _ = writeln!(
@@ -114,6 +138,7 @@ impl Export {
 impl TableExport {
     fn new(table: &ExportedTable, columns: Vec<[String; 3]>) -> TableExport {
         let (mut names, mut selected, mut literals) = (Vec::new(), Vec::new(), Vec::new());
+        let has_floats = columns.iter().any(|[_, kind, _]| kind == "float");
         for [name, kind, charset] in columns {
             let name = identifier(&name);
             let (suffix, literal) = match &*kind {
@@ -134,6 +159,8 @@ impl TableExport {
         }
         let (database, name) = &table.name;
         TableExport {
+            table: table.clone(),
+            has_floats,
             select: format!(
                 "SELECT {} FROM {}",
                 selected.join(", "),
@@ -201,6 +228,42 @@ impl Literal {
             }
         }
     }
+}
+
+/// Replaces each database with those of its tables that are not named on their own.
+fn expand(
+    server: &mut Server<'_>,
+    wanted: &[ExportedTable],
+) -> Result<Vec<ExportedTable>, RestoreError> {
+    let mut tables = Vec::new();
+    for table in wanted {
+        if !table.is_database() {
+            tables.push(table.clone());
+            continue;
+        }
+        let database = &table.name.0;
+        let names = server.rows(&format!(
+            "SELECT TABLE_NAME FROM information_schema.tables WHERE TABLE_SCHEMA = {} AND TABLE_TYPE <> \
+             'VIEW' ORDER BY 1",
+            sql::text(database)
+        ))?;
+        if names.is_empty() {
+            return Err(RestoreError::NoTable(format!(
+                "in {}",
+                identifier(database)
+            )));
+        }
+        let names = names
+            .concat()
+            .into_iter()
+            .map(|name| (database.clone(), name));
+        let others = names.filter(|name| !wanted.iter().any(|one| one.name == *name));
+        tables.extend(others.map(|name| ExportedTable {
+            name,
+            new_name: None,
+        }));
+    }
+    Ok(tables)
 }
 
 /// Returns the name, type and character set of each column that is not generated.
@@ -309,6 +372,19 @@ impl ExportedTable {
         Ok(tables)
     }
 
+    /// Whether the schema history has it among these tables.
+    pub fn is_among(&self, known: &[KnownTable]) -> bool {
+        let (database, table) = &self.name;
+        known.iter().any(|one| {
+            fold_case(&one.database) == fold_case(database)
+                && (self.is_database() || fold_case(&one.table) == fold_case(table))
+        })
+    }
+
+    fn is_database(&self) -> bool {
+        self.name.1.is_empty()
+    }
+
     fn target(&self) -> &str {
         self.new_name.as_ref().unwrap_or(&self.name.1)
     }
@@ -318,6 +394,17 @@ impl FromStr for ExportedTable {
     type Err = InvalidValue;
 
     fn from_str(text: &str) -> Result<ExportedTable, InvalidValue> {
+        if let Some(database) = text
+            .trim()
+            .strip_suffix(".*")
+            .filter(|name| split_unquoted(name, '.').count() == 1)
+            .and_then(unquoted)
+        {
+            return Ok(ExportedTable {
+                name: (database, String::new()),
+                new_name: None,
+            });
+        }
         let names = |text| Vec::from_iter(split_unquoted(text, '.').map(unquoted));
         let parts = Vec::from_iter(split_unquoted(text, '=').map(names));
         let (name, new_name) = match &Vec::from_iter(parts.iter().map(Vec::as_slice))[..] {
@@ -329,7 +416,7 @@ impl FromStr for ExportedTable {
             _ => {
                 let text = text.trim();
                 return Err(InvalidValue::new(format!(
-                    "'{text}' is neither DB.TABLE nor DB.TABLE=NEW_NAME"
+                    "'{text}' is not DB.TABLE, DB.TABLE=NEW_NAME or DB.*"
                 )));
             }
         };
@@ -360,7 +447,12 @@ fn unquoted(text: &str) -> Option<String> {
 
 impl fmt::Display for ExportedTable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{}", self.name.0, self.target())
+        let table = if self.is_database() {
+            "*"
+        } else {
+            self.target()
+        };
+        write!(f, "{}.{table}", self.name.0)
     }
 }
 
@@ -377,7 +469,9 @@ fn list_of_tables_has_exact_names() {
             Some("my-shop.old|s.1.a,`b"),
         ),
         ("orders", None),
-        ("shop.*", None),
+        ("shop.*", Some("shop.*")),
+        ("shop.a*", None),
+        ("shop.a.*", None),
         ("shop.a=", None),
         ("shop.a=shop.b", None),
         ("shop.a,shop.b=a", None),

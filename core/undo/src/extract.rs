@@ -17,14 +17,12 @@ use kingbus_schema::{Name, tool_tables};
 use super::{Detail, Obstacle, Operation, Scope};
 use crate::line::{Class, Flags, LoggedCascade, LoggedTable, Note, NoteKind, Type};
 use crate::scan::{
-    changes_no_data, drops_database, is_tool_table, put_tagged, shortened, starts_with_any,
+    changes_no_data, drops_database, is_drop_database, is_tool_table, put_tagged, shortened,
+    starts_with_any,
 };
 
 /// Bounds the tables of one undo, and the cache of them.
 const TABLES_MAX: usize = 10_000;
-
-/// How many tables are named as omitted or lost.
-const NOTES_MAX: usize = 200;
 
 /// An unchanged value is sent for foreign keys and generated columns, up to the length of an index key.
 const UNCHANGED_BYTES_MAX: usize = 3_072;
@@ -113,7 +111,12 @@ impl Extractor {
     }
 
     fn note(&mut self, out: &mut Vec<u8>, of: &Transaction, op: NoteKind, table: Name) {
-        if self.noted.len() < NOTES_MAX && self.noted.insert((op, table.clone())) {
+        let entry = (op, table.clone());
+        if self.noted.contains(&entry) {
+            return;
+        }
+        if self.noted.len() < TABLES_MAX {
+            self.noted.insert(entry);
             let note = Note {
                 scn: of.scn,
                 op,
@@ -121,6 +124,11 @@ impl Extractor {
             };
             serde_json::to_writer(&mut *out, &note).expect("it has only strings and numbers");
             out.push(b'\n');
+        } else {
+            let text = format!(
+                "more than {TABLES_MAX} tables are lost or left out. Select fewer with --tables"
+            );
+            self.report(out, of, Obstacle::Unreadable, &text);
         }
     }
 
@@ -371,7 +379,14 @@ impl Scanner for Extractor {
         }
         self.adds_names |= text.is_some_and(|text| starts_with_any(text, &["CREATE", "RENAME"]));
         let named = table.map(|table| (database.to_owned(), table.to_owned()));
-        if let Some(name) = named.or(target) {
+        if op == Op::Ddl && table.is_none() && text.is_some_and(is_drop_database) {
+            self.note(
+                out,
+                of,
+                NoteKind::Lost,
+                (database.to_owned(), String::new()),
+            );
+        } else if let Some(name) = named.or(target) {
             if !self.scope.has_tool_tables && tool_tables::contains(&name, [].into_iter()) {
                 return self.note(out, of, NoteKind::Omitted, name);
             } else if !self.adds_names {

@@ -63,7 +63,7 @@ pub(crate) struct Note {
 pub(crate) enum NoteKind {
     /// Its selected changes are a tool's own, or unrelated statements, and are left out.
     Omitted,
-    /// It was changed without rows that can be reversed.
+    /// It was changed without rows that can be reversed. An empty name stands for a whole database.
     Lost,
 }
 

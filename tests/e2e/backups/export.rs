@@ -76,6 +76,7 @@ fn slow_tables_come_back_exactly_after_a_drop_a_truncate_and_a_cascade() {
             .run(&format!(
                 "{restore} --from-backup --export-tables shop.typo --output all.sql"
             ))
+            .expect(1, "the schema history has no shop.typo")
             .expect(1, "has no table `shop`.`typo`");
         let tables =
             "'shop.`odd ``x`,shop.orders=orders_old,shop.teams=teams_old,shop.members=members_old'";
@@ -83,7 +84,8 @@ fn slow_tables_come_back_exactly_after_a_drop_a_truncate_and_a_cascade() {
             .run(&format!(
                 "{restore} --export-tables {tables} --output all.sql"
             ))
-            .expect(0, "shop.orders_old with 2 row(s)");
+            .expect(0, "shop.orders_old with 2 row(s)")
+            .expect(0, "If the server was loaded from a dump");
         let file = operator.directory().join("all.sql");
         source.run_file(&file);
         source.run(&[
@@ -105,5 +107,73 @@ fn slow_tables_come_back_exactly_after_a_drop_a_truncate_and_a_cascade() {
         source.run(&["DELETE FROM shop.orders_old"]);
         force_file(source, &file);
         assert_eq!(source.row("SELECT COUNT(*) FROM shop.orders_old"), Some(0));
+    }
+}
+
+#[test]
+fn slow_dropped_database_comes_back_with_the_command_that_undo_prints() {
+    for version in [Version::V8_0, Version::Maria11_8] {
+        let stage = Stage::start("export-database", version, "");
+        let (source, operator) = (&stage.source, &stage.operator);
+        stage.back_up("");
+        // Too many for one argument.
+        let tables = Vec::from_iter((0..250).map(|n| format!("shop.t{n}")));
+        for table in &tables {
+            source.run(&[&format!("CREATE TABLE {table} (id INT PRIMARY KEY)")]);
+        }
+        source.run(&["INSERT INTO shop.t99 VALUES (1)"]);
+        let come_back = |mistake: &str, name: &str| {
+            stage.write(&[mistake]);
+            let scn = &operator.run("status --json").json()["scn"];
+            let refusal = operator.run(&format!("undo scn:{scn} --dry-run")).errors;
+            let command = refusal
+                .lines()
+                .find_map(|line| line.trim().strip_prefix("kingbus "));
+            let server = stage.empty_server(name);
+            let command = command
+                .expect(&refusal)
+                .replace("--host HOST --user USER", &host(&server));
+            let outcome = operator.run(&command.replace("tables.sql", name));
+            source.run_file(&operator.directory().join(name));
+            let count =
+                "SELECT COUNT(*) FROM information_schema.tables WHERE TABLE_SCHEMA = 'shop'";
+            assert_eq!(source.row(count), Some(251));
+            assert_eq!(source.row("SELECT id FROM shop.t99"), Some(1));
+            outcome
+        };
+        come_back(&format!("DROP TABLE {}", tables.join(", ")), "tables").expect(0, "");
+        source.run(&["CREATE VIEW shop.v AS SELECT 1"]);
+        come_back("DROP DATABASE shop", "database").expect(3, "views, routines and events of shop");
+        assert_eq!(orders(source).len(), 2);
+    }
+}
+
+#[test]
+fn slow_rounded_floats_are_no_success() {
+    let stage = Stage::start("export-floats", Version::V8_4, "");
+    stage.write(&[
+        "CREATE TABLE shop.weights (id INT PRIMARY KEY, kg FLOAT)",
+        "INSERT INTO shop.weights VALUES (1, 1.2345678)",
+    ]);
+    stage.back_up("");
+    for (name, options, code) in [
+        ("all", "", 3),
+        (
+            "weights",
+            "--export-tables shop.weights --output weights.sql",
+            3,
+        ),
+        (
+            "orders",
+            "--export-tables shop.orders --output orders.sql",
+            0,
+        ),
+    ] {
+        let server = stage.empty_server(name);
+        let line = format!(
+            "restore {} --from-backup --through latest {options}",
+            host(&server)
+        );
+        stage.operator.run(&line).expect(code, "FLOAT");
     }
 }

@@ -122,7 +122,7 @@ impl Planner {
             .flat_map(|table| foreign_keys::cascade_of(table, &self.facts));
         changed
             .chain(reached.map(|key| &key.child))
-            .chain(&self.lost)
+            .chain(self.lost.iter().filter(|name| !name.1.is_empty()))
             .find(|name| !self.facts.contains_key(name))
             .cloned()
     }

@@ -12,6 +12,9 @@ use super::table::Table;
 const SUFFIX: &str = "_old";
 const NAME_CHARS_MAX: usize = 64;
 
+/// Linux limits one argument to 128 kB.
+const TABLES_PER_ARGUMENT: usize = 200;
+
 /// Returns the command that exports tables as they were before a position. Those that exist get a new name.
 pub(super) fn restore(
     position: &str,
@@ -19,6 +22,9 @@ pub(super) fn restore(
     facts: &BTreeMap<Name, TableFacts>,
 ) -> String {
     let export = |name: &Name| {
+        if name.1.is_empty() {
+            return format!("{}.*", quoted(&name.0));
+        }
         if facts
             .get(name)
             .is_some_and(|facts| facts.columns.is_empty())
@@ -32,7 +38,16 @@ pub(super) fn restore(
     let (placeholders, list) = if tables.is_empty() {
         ("address, account and tables", "DB.TABLE,...".to_owned())
     } else {
-        ("address and account", shell_list(tables.iter().map(export)))
+        let is_in_lost_database =
+            |name: &Name| !name.1.is_empty() && tables.contains(&(name.0.clone(), String::new()));
+        let names = Vec::from_iter(tables.iter().filter(|name| !is_in_lost_database(name)));
+        let lists = names
+            .chunks(TABLES_PER_ARGUMENT)
+            .map(|names| shell_list(names.iter().copied().map(export)));
+        (
+            "address and account",
+            Vec::from_iter(lists).join(" --export-tables "),
+        )
     };
     format!(
         "To get the tables from a backup, start an empty server, fill in the {placeholders}, and run:\n  \
@@ -47,7 +62,9 @@ pub(super) fn undo_rest<'a>(
     lost: &BTreeSet<Name>,
 ) -> String {
     let names = tables.map(|table| &table.usage.logged.name);
-    let rest = BTreeSet::from_iter(names.filter(|name| !lost.contains(name)));
+    let is_lost =
+        |name: &Name| lost.contains(name) || lost.contains(&(name.0.clone(), String::new()));
+    let rest = BTreeSet::from_iter(names.filter(|name| !is_lost(name)));
     if lost.is_empty() || rest.is_empty() {
         return String::new();
     }

@@ -23,6 +23,16 @@ pub(super) fn drops_all_rows(text: &str) -> bool {
     })
 }
 
+/// Unlike [`drops_database`], it is false when in doubt.
+pub(crate) fn is_drop_database(text: &str) -> bool {
+    parses_as(text, |ddl| {
+        matches!(
+            ddl,
+            Ddl::DropDatabase(_) | Ddl::Database { replaces: true, .. }
+        )
+    })
+}
+
 /// Whether a statement leaves all tables and rows as they were.
 pub(crate) fn changes_no_data(text: &str) -> bool {
     starts_with_any(

@@ -21,7 +21,7 @@ use kingbus_rows::table_map::Table;
 use kingbus_schema::{Name, tool_tables};
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::ddl::{changes_no_data, drops_database, starts_with_any};
+pub(crate) use self::ddl::{changes_no_data, drops_database, is_drop_database, starts_with_any};
 pub use self::lineage::Lineage;
 
 #[derive(Clone, Debug)]

@@ -10,7 +10,8 @@ use kingbus_base::text::printable;
 use kingbus_restore::export::{Export, ExportedTable, TableExport};
 use kingbus_source::{Reply, RowReader};
 
-use super::job::Access;
+use super::job::{Access, Job};
+use crate::client::note;
 use crate::servers::connections::Connection;
 use crate::terminal::output_file::OutputFile;
 
@@ -22,7 +23,7 @@ const TIMEOUT: Duration = Duration::from_secs(600);
 #[derive(Debug, Args)]
 pub(super) struct ExportArgs {
     /// Then write these tables to a file that loads on the source. With shop.orders=orders_old, the file
-    /// creates shop.orders_old
+    /// creates shop.orders_old. 'shop.*' is all tables of a database
     #[arg(long, value_name = "DB.TABLE[=NEW_NAME],...", requires = "output")]
     export_tables: Vec<String>,
     /// That file. It must not exist
@@ -33,6 +34,16 @@ pub(super) struct ExportArgs {
 pub(super) struct ExportFile {
     tables: Vec<ExportedTable>,
     file: OutputFile,
+}
+
+/// What a file has.
+pub(super) struct Exported {
+    pub(super) message: String,
+    pub(super) rows: u64,
+    /// A table with a `FLOAT` column.
+    pub(super) float_table: Option<String>,
+    /// What it should have, and does not.
+    pub(super) problem: Option<String>,
 }
 
 impl ExportArgs {
@@ -49,8 +60,25 @@ impl ExportArgs {
 }
 
 impl ExportFile {
-    /// Returns a message, and the number of rows.
-    pub(super) fn write(self, access: &Access) -> Result<(String, u64)> {
+    /// Shows a misspelled name before the restore. It only warns, since the history omits hidden tables.
+    pub(super) fn check_names(&self, job: &Job<'_>) {
+        let Ok(known) = job.expected_tables() else {
+            return;
+        };
+        for table in self.tables.iter().filter(|table| !table.is_among(&known)) {
+            let name = ExportedTable {
+                new_name: None,
+                ..table.clone()
+            }
+            .to_string();
+            note(&format!(
+                "warning: the schema history has no {} at the target. Check --export-tables.",
+                printable(&name)
+            ));
+        }
+    }
+
+    pub(super) fn write(self, access: &Access) -> Result<Exported> {
         let mut connection = access.connect()?;
         let mut export = access.session_on(&mut connection, |mut server| {
             Ok(Export::plan(&mut server, &self.tables)?)
@@ -63,10 +91,11 @@ impl ExportFile {
         out.write_all(export.end.as_bytes())?;
         let shown = out.path().display().to_string();
         out.finish()?;
-        let counts = self.tables.iter().zip(&export.tables);
-        let counts = Vec::from_iter(
-            counts.map(|(name, table)| format!("{name} with {} row(s)", table.rows)),
-        );
+        let counts = export
+            .tables
+            .iter()
+            .map(|one| format!("{} with {} row(s)", one.table, one.rows));
+        let counts = Vec::from_iter(counts);
         let merge = if self.tables.iter().any(|table| table.new_name.is_some()) {
             " Then copy the missing rows into the original tables, with INSERT ... SELECT."
         } else {
@@ -76,7 +105,20 @@ impl ExportFile {
             "Wrote {shown}, which creates {}. Load it on the source with the mysql client.{merge}",
             printable(&counts.join(", "))
         );
-        Ok((message, export.tables.iter().map(|table| table.rows).sum()))
+        let float_table = export.tables.iter().find(|table| table.has_floats);
+        let problem = (!export.incomplete_databases.is_empty()).then(|| {
+            format!(
+                "The file does not have the views, routines and events of {}. Copy them from the \
+                 restored server.",
+                printable(&export.incomplete_databases.join(", "))
+            )
+        });
+        Ok(Exported {
+            message,
+            rows: export.tables.iter().map(|table| table.rows).sum(),
+            float_table: float_table.map(|one| printable(&one.table.to_string()).into_owned()),
+            problem,
+        })
     }
 }
 

@@ -53,6 +53,8 @@ pub(crate) struct Job<'a> {
     /// The transactions of the backup, and of an earlier attempt.
     executed: GtidSet,
     target: Target,
+    /// A column whose values the loaded dump has rounded.
+    pub(super) rounded_column: Option<String>,
 }
 
 impl Access {
@@ -105,6 +107,7 @@ impl<'a> Job<'a> {
             access,
             point,
             executed,
+            rounded_column: None,
         })
     }
 
@@ -140,6 +143,7 @@ impl<'a> Job<'a> {
                 )
             })
         })?;
+        self.rounded_column.clone_from(&backup.rounded_column);
         self.settings.is_position_confirmed = true;
         // The backup of a server that has only just got GTIDs has none.
         self.settings.allows_local_changes = true;
@@ -230,7 +234,8 @@ impl<'a> Job<'a> {
         )
     }
 
-    fn expected_tables(&self) -> Result<Vec<KnownTable>> {
+    /// Returns the tables that the schema history has at the target.
+    pub(crate) fn expected_tables(&self) -> Result<Vec<KnownTable>> {
         const UNKNOWN: &str = "the schema history has no tables at this point";
         let client = &self.access.client;
         // An older node would list today's tables.

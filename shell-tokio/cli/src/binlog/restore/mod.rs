@@ -88,9 +88,9 @@ impl RestoreArgs {
         let export = self.export.create()?;
         let access = self.server.access(client)?;
         let job = if self.from_backup {
-            self.load_backup(&access)?
+            self.load_backup(&access, export.as_ref())?
         } else {
-            self.check_server(&access)?
+            self.check_server(&access, export.as_ref())?
         };
         let Some(job) = job else {
             return Ok(());
@@ -130,7 +130,11 @@ impl RestoreArgs {
     }
 
     /// Loads a backup, and checks the server. Returns `None` after a dry run.
-    fn load_backup<'a>(&self, access: &'a Access) -> Result<Option<Job<'a>>> {
+    fn load_backup<'a>(
+        &self,
+        access: &'a Access,
+        export: Option<&ExportFile>,
+    ) -> Result<Option<Job<'a>>> {
         let (bucket, backup, point) = self.choose_backup(&access.client)?;
         if backup.method != Method::Dump {
             bail!(unpack::advice(&backup));
@@ -143,6 +147,7 @@ impl RestoreArgs {
             &self.node,
         )?;
         job.check_load(&bucket, &backup)?;
+        export.inspect(|file| file.check_names(&job));
         let plan = format!(
             "{}{}The server gets the backup's accounts and GTIDs in place of its own. This account keeps its \
              password.\n",
@@ -162,7 +167,11 @@ impl RestoreArgs {
     }
 
     /// Checks a server that holds a backup. Returns `None` after a dry run.
-    fn check_server<'a>(&self, access: &'a Access) -> Result<Option<Job<'a>>> {
+    fn check_server<'a>(
+        &self,
+        access: &'a Access,
+        export: Option<&ExportFile>,
+    ) -> Result<Option<Job<'a>>> {
         let own = access.session(|server| {
             kingbus_restore::check_channels(&server)?;
             Ok(server.observation().executed.clone())
@@ -184,6 +193,7 @@ impl RestoreArgs {
             job.check()?;
             "The checks have created and removed a stopped replication channel, to see the filters.\n"
         };
+        export.inspect(|file| file.check_names(&job));
         if !self
             .confirm
             .proceed("Restore?", || Ok(job.plan() + remark))?
@@ -221,24 +231,41 @@ impl RestoreArgs {
             "verified_tables": tables.as_ref().ok().map(|check| check.matching),
             "table_problem": problem,
         });
+        let mut problems = Vec::from_iter(problem.map(|problem| {
+            format!("The server does not have the source's tables, so its backup was incomplete. {problem}")
+        }));
+        let mut rounded = job
+            .rounded_column
+            .as_deref()
+            .map(|column| format!("such as in {}", printable(column)));
         if let Some(file) = export {
-            let (summary, rows) = file.write(job.access).map_err(|error| {
+            let exported = file.write(job.access).map_err(|error| {
                 anyhow::anyhow!(
                     "{error:#}\nThe server is at the target. To export from it, run this command again \
                      without --from-backup."
                 )
             })?;
-            text = format!("{text}\n{summary}");
-            fields["exported_rows"] = rows.into();
+            text = format!("{text}\n{}", exported.message);
+            fields["exported_rows"] = exported.rows.into();
+            problems.extend(exported.problem);
+            if let Some(table) = exported.float_table.as_ref().filter(|_| !self.from_backup) {
+                text += &format!(
+                    "\nIf the server was loaded from a dump, the FLOAT values in {table} have only six \
+                     digits."
+                );
+            }
+            rounded = rounded
+                .and(exported.float_table)
+                .map(|table| format!("possibly also in {table}"));
         }
+        problems.extend(rounded.map(|place| {
+            format!("The dump has rounded FLOAT values to six digits, {place}. Only a physical backup keeps them.")
+        }));
         done(&text, fields)?;
-        match problem {
-            Some(problem) => Err(Incomplete(format!(
-                "The server does not have the source's tables, so its backup was incomplete. {problem}"
-            ))
-            .into()),
-            None => Ok(()),
+        if problems.is_empty() {
+            return Ok(());
         }
+        Err(Incomplete(problems.join("\n")).into())
     }
 }
 
