@@ -184,16 +184,26 @@ pub(crate) fn check_floats(
 /// A dump silently leaves out what its account cannot see.
 pub(crate) fn refuse_partial_revokes(world: &mut dyn World, donor: &Server) -> Result<(), Error> {
     let grants = on(world, donor).rows("SHOW GRANTS")?.concat();
-    let revoked = grants.iter().find(|line| {
-        let privileges = line
-            .strip_prefix("REVOKE ")
-            .and_then(|rest| rest.split(" ON ").next());
-        privileges.is_some_and(|list| list.split(", ").any(|name| TO_DUMP.contains(&name)))
-    });
-    match revoked {
+    match grants.iter().find(|line| hides_from_dump(line)) {
         Some(line) => Err(Problem::PartialRevoke(printable(line)).of(donor)),
         None => Ok(()),
     }
+}
+
+fn hides_from_dump(grant: &str) -> bool {
+    let Some((list, object)) = grant
+        .strip_prefix("REVOKE ")
+        .and_then(|rest| rest.split_once(" ON "))
+    else {
+        return false;
+    };
+    // Managed services revoke much on these. A dump skips sys, and only reads the rows of mysql.
+    let needed: &[&str] = match object.split_once(".* ") {
+        Some(("`sys`", _)) => &[],
+        Some(("`mysql`", _)) => &["SELECT"],
+        _ => &TO_DUMP,
+    };
+    list.split(", ").any(|name| needed.contains(&name))
 }
 
 /// Returns a column that a dump would change. The tools print a FLOAT with six digits, and that text can be
@@ -333,4 +343,20 @@ pub(crate) fn options(tools: &Tools, locks_tables: bool) -> Vec<&'static str> {
         &["--set-gtid-purged=ON", "--master-data=2"]
     });
     options
+}
+
+#[test]
+fn only_a_revoke_that_hides_something_is_refused() {
+    for (grant, hides) in [
+        ("GRANT SELECT ON *.* TO `a`@`%`", false),
+        ("REVOKE INSERT, TRIGGER ON `shop`.* FROM `a`@`%`", true),
+        ("REVOKE INSERT ON `shop`.* FROM `a`@`%`", false),
+        (
+            "REVOKE INSERT, EVENT, TRIGGER ON `mysql`.* FROM `a`@`%`",
+            false,
+        ),
+        ("REVOKE SELECT ON `mysql`.* FROM `a`@`%`", true),
+    ] {
+        assert_eq!(hides_from_dump(grant), hides, "{grant}");
+    }
 }
