@@ -29,7 +29,8 @@ getent passwd kingbus >/dev/null ||
 
 # The argument is the number of versions that remain: 0 for a removal, and 1 for an upgrade.
 %preun
-[ "$1" != 0 ] || [ ! -d /run/systemd/system ] || systemctl --quiet disable --now kingbus.service || :
+[ "$1" != 0 ] || [ ! -d /run/systemd/system ] || \
+  systemctl --quiet disable --now kingbus-backup.timer kingbus-backup.service kingbus.service || :
 
 %postun
 [ -d /run/systemd/system ] || exit 0
