@@ -62,6 +62,7 @@ fn slow_known_difference_outlasts_a_partial_drill_and_is_shown_by_a_restore() {
         stage.operator.run(&format!("{line} {}", host(&server)))
     };
     run("backup drill", "first").expect(1, "shop.sizes");
+    run("backup drill --tables shpo.*", "typo").expect(1, "matches none");
     run("backup drill --tables shop.orders", "second").expect(0, "An earlier drill found");
     assert_eq!(stage.status()["last_drill"]["result"], "different");
     run("restore --from-backup --through latest --dry-run", "third")

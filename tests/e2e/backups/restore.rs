@@ -70,6 +70,12 @@ fn dropped_table_comes_back(version: Version) {
         ))
     };
     restore(source, "").expect(1, "is a source");
+    operator
+        .run(&format!(
+            "restore {} --before-statement 'DROP TABLE orders'",
+            host(source)
+        ))
+        .expect(1, "never the source");
     let options =
         "--user dba --password-file password --export-tables shop.orders --output orders.sql";
     restore(&server, &format!("{options} --dry-run")).expect(0, &first);

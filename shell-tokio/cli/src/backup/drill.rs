@@ -6,6 +6,8 @@ use std::time::Instant;
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use kingbus_admin_api::backups::DrillStatus;
+use kingbus_admin_api::cdc::WantedTables;
+use kingbus_admin_api::endpoints;
 use kingbus_archive::{Backup, Drill, DrillResult, FORMAT, Method};
 use kingbus_archive_storage::Bucket;
 use kingbus_compare::{Comparison, Report};
@@ -21,7 +23,7 @@ use crate::binlog::restore::point::PointArgs;
 use crate::binlog::restore::server_args::ChannelArgs;
 use crate::binlog::restore::unpack::backup_line;
 use crate::client::node_args::NodeArgs;
-use crate::client::note;
+use crate::client::{Client, note};
 use crate::option_files::secret;
 use crate::servers::compare::{self, LimitArgs, Tally};
 use crate::servers::compare_world::CompareWorld;
@@ -181,6 +183,7 @@ impl DrillArgs {
         )?
         .check_source_login()
         .context("Cannot log in to the source. Check --source-user and --source-password-file")?;
+        self.check_tables(&access.client)?;
         let point = PointArgs::latest().resolve(&access.client, &[])?;
         let job = Job::new(
             access,
@@ -201,6 +204,18 @@ impl DrillArgs {
             job.check_load(bucket, backup)?;
         }
         Ok(job)
+    }
+
+    /// Finds a misspelled pattern before the load, unless the schema history has no tables.
+    fn check_tables(&self, client: &Client) -> Result<()> {
+        let has_any = |tables: Option<String>| {
+            let known = client.get(&endpoints::SCHEMA.query(&WantedTables { tables, scn: None }));
+            known.map(|known| !known.is_empty())
+        };
+        if self.tables.is_some() && !has_any(self.tables.clone())? && has_any(None)? {
+            bail!("--tables matches none of the tables that `kingbus schema` lists.");
+        }
+        Ok(())
     }
 
     fn restore(&self, job: &mut Job<'_>, bucket: &Bucket, backup: &Backup) -> Result<()> {

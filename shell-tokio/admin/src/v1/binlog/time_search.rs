@@ -117,7 +117,8 @@ pub(crate) async fn boundary(
 /// Returns the error for a time after the last transaction, when more may have been committed.
 pub(crate) fn incomplete(us: u64, reason: &str) -> Refusal {
     let text = format!(
-        "The binlog ends before {} and may be incomplete: {reason}. Give an earlier position, or `latest`.",
+        "The binlog ends before {} and may be incomplete: {reason}. Give an earlier position, or end at \
+         `latest` (in a restore, with --through).",
         timestamp::text(us)
     );
     Refusal::new(ErrorCode::NotReceived, text)

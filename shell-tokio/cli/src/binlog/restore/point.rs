@@ -98,6 +98,6 @@ fn only_statement(client: &Client, text: &str, backups: &[&GtidSet]) -> Result<P
     }
     Err(anyhow!(
         "No statement since the backup contains `{text}`. Look for it with `kingbus find --text`, and check \
-         that the backup is older than it."
+         that the backup is older than it. --host is the server to restore into, never the source."
     ))
 }

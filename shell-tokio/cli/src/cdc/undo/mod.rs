@@ -49,7 +49,7 @@ pub(crate) struct UndoArgs {
     /// Stop before this time, or after this SCN or GTID [default: latest]
     #[arg(long, alias = "to", value_name = "POSITION")]
     until: Option<String>,
-    /// Only the transactions of this connection to the source. `kingbus top` lists the IDs
+    /// Only the transactions of this connection to the source. `kingbus top` lists the IDs, with their ranges
     #[arg(long, value_name = "ID")]
     connection: Option<u32>,
     /// Only these tables, such as 'shop.*,!shop.log'
