@@ -97,10 +97,6 @@ impl Tables {
 }
 
 impl TableCheck {
-    pub fn has_all_tables(&self) -> bool {
-        self.missing_databases.is_empty() && self.missing_tables.is_empty()
-    }
-
     /// Says what is wrong, if anything. `is_whole` means that the backup was of the whole server.
     pub fn problem(&self, is_whole: bool) -> Option<String> {
         let databases = self.missing_databases.iter().filter(|_| is_whole);

@@ -157,6 +157,9 @@ fn slow_incomplete_backup_is_refused_or_reported() {
     let executed = server.executed();
     stage.write(&[add_order, "INSERT INTO other.log VALUES (1)"]);
     restore().expect(1, "does not have: other.log");
+    // The schema history at the target no longer shows that anything is missing.
+    stage.write(&["DROP DATABASE other", "DROP TABLE shop.prices"]);
+    restore().expect(1, "does not have: other.log");
     assert_eq!(server.executed(), executed);
 }
 

@@ -182,9 +182,7 @@ impl<'a> Job<'a> {
             )),
         }
         self.target.service_tables.check(has_filters)?;
-        // The binlog may still create what is missing.
-        let known = self.expected_tables().unwrap_or_default();
-        match tables.filter(|tables| !tables.check(&known).has_all_tables()) {
+        match tables {
             Some(tables) => writes::check_tables(client, &self.executed, expected, tables),
             None => Ok(()),
         }
