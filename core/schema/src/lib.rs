@@ -30,6 +30,7 @@ mod foreign_keys;
 mod grammar;
 mod history;
 mod indexes;
+mod lineage;
 mod members;
 mod merge;
 mod presumption;

@@ -106,6 +106,7 @@ impl History {
         self.coverage.read_at = self.coverage.read_at.max(Some(began));
         self.lacks_foreign_keys &= snapshot.scope != Scope::All;
         self.lacks_defaults &= snapshot.scope != Scope::All;
+        self.lacks_lineage &= snapshot.scope != Scope::All;
         again
     }
 

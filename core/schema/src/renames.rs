@@ -1,7 +1,7 @@
 //! Remembers the former names of tables and columns, so that a rename cannot reveal a hidden column.
 //!
 //! Renames belong to names, not to definitions. They therefore outlast a table that is unknown,
-//! swapped or created again. These types are [stored](super::stored).
+//! swapped or created again. The [lineage](super::lineage) travels with them. These types are [stored](super::stored).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::cursor::Cursor;
 use super::filter::shadow;
 use super::history::State;
+use super::lineage::{Lineage, ORIGINS_MAX, Origin, folded};
 use super::{Ddl, Definition, History, Name, fold_case};
 
 /// Beyond this, the oldest renames are forgotten, those of tables first.
@@ -19,9 +20,13 @@ const RENAMES_MAX: usize = 10_000;
 /// Limit on the renames that one comparison of columns adds.
 const INFERRED_MAX: usize = 1_024;
 
-/// Each rename with its first transaction, by the name of the table in lower case.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Renames(Arc<BTreeMap<(Name, Rename), u64>>);
+pub struct Renames {
+    /// Each with its first transaction, by the name of the table in lower case.
+    all: Arc<BTreeMap<(Name, Rename), u64>>,
+    #[serde(skip)]
+    pub(crate) lineage: Lineage,
+}
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 enum Rename {
@@ -38,14 +43,19 @@ enum Rename {
 /// The names that a table and its columns have had.
 #[derive(Default)]
 pub(crate) struct FormerNames<'a> {
-    /// Includes the present name.
+    /// Includes the present name, and those of the tables that it is a copy of.
     pub(crate) tables: BTreeSet<Name>,
+    /// Those among them that it has never had itself.
+    pub(crate) copied: BTreeSet<Name>,
     columns: BTreeMap<&'a str, Vec<&'a str>>,
+    /// By the column that is computed from them.
+    inputs: BTreeMap<&'a str, Vec<&'a str>>,
 }
 
 impl Renames {
     /// Records the renames in DDL, even if the rest of it is not understood.
     pub fn follow(&mut self, number: u64, ddl: &Ddl<'_>) {
+        self.lineage.follow(number, ddl);
         if let Ddl::Alter { table, clauses, .. } = ddl {
             for (old, new) in clauses.list().filter_map(renamed_column) {
                 self.add_column(number, table, old, new);
@@ -79,10 +89,11 @@ impl Renames {
     }
 
     pub fn extend(&mut self, other: &Renames) {
-        if self.0.is_empty() || self == other {
-            return self.clone_from(other);
+        self.lineage.extend(&other.lineage);
+        if self.all.is_empty() || self.all == other.all {
+            return self.all.clone_from(&other.all);
         }
-        for ((table, rename), number) in other.0.iter() {
+        for ((table, rename), number) in other.all.iter() {
             self.add(*number, table, rename.clone());
         }
     }
@@ -91,9 +102,18 @@ impl Renames {
     pub(crate) fn former_names(&self, table: &Name, number: u64) -> FormerNames<'_> {
         let mut names = FormerNames::default();
         let mut pending = vec![table.clone()];
-        while let Some(table) = pending.pop() {
+        let mut originals = Vec::new();
+        let mut is_own = true;
+        loop {
+            is_own &= !pending.is_empty();
+            let Some(table) = pending.pop().or_else(|| originals.pop()) else {
+                return names;
+            };
             if !names.tables.insert(table.clone()) {
                 continue;
+            }
+            if !is_own {
+                names.copied.insert(table.clone());
             }
             pending.extend(
                 shadow::originals(&table.1).map(|original| (table.0.clone(), original.to_owned())),
@@ -104,12 +124,20 @@ impl Renames {
                     Rename::Column { old, new } => names.columns.entry(new).or_default().push(old),
                 }
             }
+            for origin in self.lineage.of(&table, number) {
+                match origin {
+                    Origin::Copy(original) => originals.push(original.clone()),
+                    Origin::Input { column, input } => {
+                        names.inputs.entry(column).or_default().push(input)
+                    }
+                }
+            }
         }
-        names
     }
 
     pub(crate) fn renumber(&mut self, renumbered: impl Fn(u64) -> u64) {
-        for number in Arc::make_mut(&mut self.0).values_mut() {
+        self.lineage.renumber(&renumbered);
+        for number in Arc::make_mut(&mut self.all).values_mut() {
             *number = renumbered(*number);
         }
     }
@@ -127,7 +155,7 @@ impl Renames {
                 old: Name::default(),
             },
         );
-        self.0
+        self.all
             .range(first..)
             .take_while(move |((name, _), _)| *name == table)
             .map(|((_, rename), number)| (rename, *number))
@@ -143,10 +171,10 @@ impl Renames {
 
     fn add(&mut self, number: u64, table: &Name, rename: Rename) {
         let key = (folded(table), rename);
-        if self.0.get(&key).is_some_and(|first| *first <= number) {
+        if self.all.get(&key).is_some_and(|first| *first <= number) {
             return;
         }
-        let all = Arc::make_mut(&mut self.0);
+        let all = Arc::make_mut(&mut self.all);
         all.insert(key, number);
         if all.len() > RENAMES_MAX {
             let oldest = all.iter().min_by_key(|((_, rename), number)| {
@@ -171,6 +199,27 @@ impl FormerNames<'_> {
         }
         names
     }
+
+    /// Returns all names of the columns from which one is computed, also through others.
+    pub(crate) fn inputs_of(&self, column: &str) -> BTreeSet<String> {
+        let mut found = BTreeSet::new();
+        if self.inputs.is_empty() {
+            return found;
+        }
+        let inputs = |name: &str| self.inputs.get(name).into_iter().flatten().copied();
+        let mut pending =
+            Vec::from_iter(self.of_column(column).iter().flat_map(|name| inputs(name)));
+        while let Some(name) = pending.pop() {
+            if found.insert(name.to_owned()) {
+                pending.extend(inputs(name));
+                pending.extend(self.columns.get(name).into_iter().flatten());
+                // MariaDB lets an input be renamed.
+                let later = self.columns.iter().filter(|(_, old)| old.contains(&name));
+                pending.extend(later.map(|(new, _)| *new));
+            }
+        }
+        found
+    }
 }
 
 impl History {
@@ -190,6 +239,7 @@ impl History {
     /// Compares the tables with a read that began after transaction `began`.
     pub(crate) fn infer_renames(&mut self, shown: &History, began: u64) {
         let mut renames = std::mem::take(&mut self.renames);
+        renames.lineage.extend(&shown.renames.lineage);
         for (name, columns) in shown.tables() {
             if let Some(((from, earlier), columns)) =
                 self.last_definition(name, u64::MAX).zip(columns)
@@ -203,7 +253,8 @@ impl History {
 
     /// Forgets the renames of tables that are gone, so that rotating tables do not displace others.
     pub(crate) fn prune_renames(&mut self) {
-        if self.renames.0.len() < RENAMES_MAX / 2 {
+        if self.renames.all.len() < RENAMES_MAX / 2 && self.renames.lineage.len() < ORIGINS_MAX / 2
+        {
             return;
         }
         let names = self
@@ -211,7 +262,8 @@ impl History {
             .keys()
             .flat_map(|name| self.renames.former_names(name, u64::MAX).tables);
         let needed: BTreeSet<Name> = names.map(|name| folded(&name)).collect();
-        Arc::make_mut(&mut self.renames.0).retain(|(table, _), _| needed.contains(table));
+        Arc::make_mut(&mut self.renames.all).retain(|(table, _), _| needed.contains(table));
+        self.renames.lineage.retain(|table| needed.contains(table));
     }
 }
 
@@ -221,10 +273,6 @@ fn renamed_column(mut clause: Cursor<'_>) -> Option<(&str, &str)> {
     let old = clause.unqualified()?;
     clause.take("TO");
     Some((old, clause.unqualified()?))
-}
-
-fn folded((database, table): &Name) -> Name {
-    (fold_case(database), fold_case(table))
 }
 
 #[cfg(test)]

@@ -31,6 +31,8 @@ pub struct Conditions {
     is_old_format: bool,
     /// The stored history can record the parents of foreign keys.
     stores_references: bool,
+    /// The same for the inputs of generated columns.
+    stores_lineage: bool,
 }
 
 impl Conditions {
@@ -46,6 +48,7 @@ impl Conditions {
             generation: status.scn.generation(),
             is_old_format,
             stores_references: Version(status.cluster_version) >= Version::FIFTH,
+            stores_lineage: Version(status.cluster_version) >= Version::SIXTH,
         })
     }
 }
@@ -113,6 +116,11 @@ impl Schedule {
                 if history.is_read()
                     && (history.lacks_foreign_keys || history.lacks_defaults)
                     && stores_references =>
+            {
+                Some(Scope::All)
+            }
+            Some(history)
+                if history.is_read() && history.lacks_lineage && conditions?.stores_lineage =>
             {
                 Some(Scope::All)
             }
@@ -219,6 +227,7 @@ mod tests {
         generation: 0,
         is_old_format: false,
         stores_references: true,
+        stores_lineage: false,
     });
 
     /// Runs a schedule for an hour, and returns the seconds at which it started a read.
@@ -234,6 +243,22 @@ mod tests {
                 .is_some()
         });
         started.collect()
+    }
+
+    #[test]
+    fn history_without_lineage_is_read_once_that_can_be_stored() {
+        let history = Arc::new(History {
+            lacks_lineage: true,
+            ..tracked(&[("t", "a INT")])
+        });
+        for stores_lineage in [false, true] {
+            let conditions = STREAMING.map(|streaming| Conditions {
+                stores_lineage,
+                ..streaming
+            });
+            let read = Schedule::default().next(0, conditions, Some(&history));
+            assert_eq!(read.is_some(), stores_lineage);
+        }
     }
 
     #[test]
@@ -372,6 +397,7 @@ mod tests {
             generation: 0,
             is_old_format: true,
             stores_references: false,
+            stores_lineage: false,
         });
         assert!(schedule.next(0, mixed, old.as_ref()).is_some());
         schedule.finished(0, Outcome::Stored(access(&[])));

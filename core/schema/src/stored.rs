@@ -7,6 +7,8 @@
 //! | 3 | 4 | [`HistoryV1`] and its [`Coverage`], for a schema that is too large for form 2 |
 //! | 4 | 5 | form 2 with presumed definitions, and its [`Additions`] |
 //! | 5 | 5 | form 3 and its [`Additions`], without the references, and with only the defaults of keys |
+//! | 6 | 6 | form 4 and a list of [`Field`]s |
+//! | 7 | 6 | form 5 and that list |
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
@@ -24,6 +26,7 @@ use super::foreign_keys::Reference;
 use super::grammar::IndexClause;
 use super::history::{History, State};
 use super::indexes::{IndexKind, Indexes, KeyPart};
+use super::lineage::Lineage;
 use super::{Name, Renames};
 
 /// Size limit of a stored form before compression.
@@ -42,7 +45,8 @@ impl History {
             return pack(2, &certain).or_else(|| pack(3, &self.compact()));
         }
         let mut additions = Additions::of(self);
-        pack(4, &(self, &additions)).or_else(|| {
+        let fields = (version >= Version::SIXTH).then(|| Field::list(self));
+        pack_with(4, &(self, &additions), fields.as_deref()).or_else(|| {
             additions.references.clear();
             let known = self
                 .tables
@@ -50,7 +54,7 @@ impl History {
                 .flatten()
                 .filter_map(|(_, state)| state.known());
             additions.defaults = known.map(|known| known.stored_defaults(true)).collect();
-            pack(5, &(self.compact(), &additions))
+            pack_with(5, &(self.compact(), &additions), fields.as_deref())
         })
     }
 
@@ -69,12 +73,14 @@ impl History {
             .ok()?;
         let (mut history, rest) = match form {
             1 => {
-                return postcard::from_bytes::<HistoryV1>(&plain)
-                    .ok()
-                    .map(History::from);
+                let history = postcard::from_bytes::<HistoryV1>(&plain).ok()?.into();
+                return Some(History {
+                    lacks_lineage: true,
+                    ..history
+                });
             }
-            2 | 4 => postcard::take_from_bytes(&plain).ok()?,
-            3 | 5 => {
+            2 | 4 | 6 => postcard::take_from_bytes(&plain).ok()?,
+            3 | 5 | 7 => {
                 let ((stored, coverage), rest): ((HistoryV1, _), _) =
                     postcard::take_from_bytes(&plain).ok()?;
                 (
@@ -87,16 +93,48 @@ impl History {
             }
             _ => return None,
         };
-        let additions = match form {
-            2 | 3 => Additions {
-                lacks_foreign_keys: *form == 3,
-                lacks_defaults: true,
-                ..Additions::default()
-            },
-            _ => postcard::from_bytes(rest).ok()?,
+        let (additions, rest) = match form {
+            2 | 3 => {
+                let additions = Additions {
+                    lacks_foreign_keys: *form == 3,
+                    lacks_defaults: true,
+                    ..Additions::default()
+                };
+                (additions, rest)
+            }
+            _ => postcard::take_from_bytes(rest).ok()?,
         };
         additions.restore(&mut history);
+        let fields = match form {
+            6 | 7 => postcard::from_bytes(rest).ok()?,
+            _ => vec![Field::LacksLineage],
+        };
+        for field in fields {
+            field.restore(&mut history);
+        }
         Some(history)
+    }
+}
+
+/// What cluster version 6 adds. A variant's position is its tag, so new ones go at the end.
+#[derive(Serialize, Deserialize)]
+enum Field {
+    LacksLineage,
+    Lineage(Lineage),
+}
+
+impl Field {
+    fn list(history: &History) -> Vec<Field> {
+        let mut fields = vec![Field::Lineage(history.renames.lineage.clone())];
+        fields.extend(history.lacks_lineage.then_some(Field::LacksLineage));
+        fields
+    }
+
+    fn restore(self, history: &mut History) {
+        match self {
+            Field::LacksLineage => history.lacks_lineage = true,
+            Field::Lineage(lineage) => history.renames.lineage = lineage,
+        }
     }
 }
 
@@ -163,6 +201,14 @@ impl Additions {
         history.renames = self.renames;
         history.lacks_foreign_keys = self.lacks_foreign_keys;
         history.lacks_defaults = self.lacks_defaults;
+    }
+}
+
+/// With `fields`, the form is the one of cluster version 6 that extends it.
+fn pack_with(form: u8, history: &impl Serialize, fields: Option<&[Field]>) -> Option<Vec<u8>> {
+    match fields {
+        Some(fields) => pack(form + 2, &(history, fields)),
+        None => pack(form, history),
     }
 }
 

@@ -22,6 +22,8 @@ pub struct Evidence<'a> {
     pub has_query_server: bool,
     /// The tables and columns that its patterns name, but that do not exist.
     pub unmatched: Vec<String>,
+    /// The result of [`inherited_rules`].
+    pub inherited: Vec<(String, String)>,
 }
 
 /// Returns warnings that include their remedies.
@@ -54,6 +56,7 @@ pub fn assess(config: &Config, evidence: &Evidence<'_>) -> Vec<String> {
             "{name} does not exist, so its pattern has no effect. Check its spelling and case."
         ));
     }
+    warnings.extend(of_column_rules(config, evidence));
     let is_set = |setting: &Option<String>| setting.as_ref().is_some_and(|text| !text.is_empty());
     if is_set(&config.settings.mask_key) && !is_set(&config.settings.mask_columns) {
         warnings.push("There is a mask key, but nothing is masked. Set --mask-columns.".to_owned());
@@ -80,6 +83,51 @@ pub fn unmatched_patterns(selection: &Selection, history: &History) -> Vec<Strin
     unmatched.extend(selection.unmatched_wildcards(history));
     unmatched.extend(selection.unmatched_inclusion(&tables));
     unmatched
+}
+
+/// Returns each column that is hidden by the rule for another one, with that other one.
+pub fn inherited_rules(selection: &Selection, history: &History) -> Vec<(String, String)> {
+    let mut selection = selection.clone();
+    selection.follow_renames(history.renames(), u64::MAX);
+    let mut inherited = Vec::new();
+    for (name @ (database, table), columns) in history.tables() {
+        if !selection.wants(database, table) || !selection.may_exclude_columns(database, table) {
+            continue;
+        }
+        for column in columns.into_iter().flatten() {
+            let origin = selection.inherited_from(name, column);
+            inherited.extend(origin.map(|origin| (format!("{database}.{table}.{column}"), origin)));
+        }
+    }
+    inherited
+}
+
+fn of_column_rules(config: &Config, evidence: &Evidence<'_>) -> Vec<String> {
+    let filter = &config.stream.filter;
+    let inherited = evidence.inherited.iter().take(NAMED_MAX);
+    let mut warnings = Vec::from_iter(inherited.map(|(column, origin)| {
+        format!(
+            "{column} is withheld or masked, because it was renamed, copied or computed from {origin}. To \
+             deliver it, change the rule for that column, or add that column to --include-columns."
+        )
+    }));
+    if let others @ 1.. = evidence.inherited.len().saturating_sub(NAMED_MAX) {
+        warnings.push(format!("The same applies to {others} more column(s)."));
+    }
+    if filter.has_column_rules() && evidence.tables.is_none() {
+        let text =
+            "Without a schema history, an existing generated column can reveal a hidden one.";
+        warnings.push(text.to_owned());
+    }
+    let narrow = filter.narrow_rules();
+    if !narrow.is_empty() {
+        warnings.push(format!(
+            "A table that is copied with CREATE TABLE ... SELECT or from a dump gets no column rules. To \
+             cover it, write the patterns as {}.",
+            narrow[..narrow.len().min(NAMED_MAX)].join(",")
+        ));
+    }
+    warnings
 }
 
 fn of_source(evidence: &Evidence<'_>) -> Vec<String> {

@@ -1,10 +1,11 @@
 //! Excludes, includes and masks columns by `DATABASE.TABLE.COLUMN` patterns.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use super::pattern::{Glob, InvalidPattern, parse, split_list};
 use super::{Selection, TablePattern};
-use crate::{Name, Renames};
+use crate::{Name, Renames, fold_case};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ColumnRule {
@@ -123,14 +124,66 @@ impl Selection {
         })
     }
 
-    /// Returns the strictest treatment under the present and former names of a column and its table.
+    /// Returns the strictest treatment of a column and of those that it gets its values from: under its
+    /// former names, in the table that its own is a copy of, and in its expression.
     pub fn treatment(&self, table: &Name, column: &str) -> &Treatment {
-        let mut strictest = &Treatment::Include;
-        if self.has_column_rules() {
-            let former = self.renames.former_names(table, self.renamed_until);
-            for column in former.of_column(column) {
-                for table in &former.tables {
-                    strictest = strictest.max(self.treatment_by_name(table, &column));
+        self.strictest(table, column)
+            .map_or(&Treatment::Include, |(treatment, _)| treatment)
+    }
+
+    /// Returns the column whose rule hides more of this one than its own rules do.
+    pub fn inherited_from(&self, table: &Name, column: &str) -> Option<String> {
+        let (treatment, origin) = self.strictest(table, column)?;
+        (treatment > self.treatment_by_name(table, &fold_case(column))).then_some(origin)
+    }
+
+    /// Returns `DATABASE.*.COLUMN` for each rule that hides a column in one table, although later tables of
+    /// its database are selected too.
+    pub fn narrow_rules(&self) -> Vec<String> {
+        let hiding = self
+            .columns
+            .iter()
+            .filter(|rule| rule.treatment != Treatment::Include);
+        let narrow = hiding.filter_map(|rule| {
+            let (database, table) = (rule.table.database.literal()?, rule.table.table.literal()?);
+            let (copy, column) = (
+                (database.to_owned(), format!("{table}_copy")),
+                rule.column.literal()?,
+            );
+            let is_exposed = self.wants(&copy.0, &copy.1)
+                && *self.treatment_by_name(&copy, column) == Treatment::Include;
+            is_exposed.then(|| format!("{database}.*.{column}"))
+        });
+        Vec::from_iter(BTreeSet::from_iter(narrow))
+    }
+
+    /// Returns that treatment with the column that has it, unless the column is delivered as it is.
+    fn strictest(&self, table: &Name, column: &str) -> Option<(&Treatment, String)> {
+        if !self.has_column_rules() {
+            return None;
+        }
+        let former = self.renames.former_names(table, self.renamed_until);
+        let names = former.of_column(column);
+        let inputs = former.inputs_of(column);
+        // Listing a column by its name asks for it, although its inputs or its original are not listed.
+        let mut own = former.tables.difference(&former.copied);
+        let is_named = own.any(|table| names.iter().any(|name| self.names_in_list(table, name)));
+        let mut strictest = None;
+        for table in &former.tables {
+            let is_copied = former.copied.contains(table);
+            let names = names.iter().map(|name| (name, is_copied));
+            for (name, is_origin) in names.chain(inputs.iter().map(|input| (input, true))) {
+                let treatment = if is_named && is_origin {
+                    self.own_rule(table, name)
+                } else {
+                    self.treatment_by_name(table, name)
+                };
+                if treatment
+                    > strictest
+                        .as_ref()
+                        .map_or(&Treatment::Include, |(own, _)| *own)
+                {
+                    strictest = Some((treatment, format!("{}.{}.{name}", table.0, table.1)));
                 }
             }
         }
@@ -154,20 +207,38 @@ impl Selection {
         })
     }
 
-    fn treatment_by_name(&self, (database, table): &Name, column: &str) -> &Treatment {
-        let rules = self
-            .columns
-            .iter()
-            .filter(|rule| rule.table.covers(database, table));
-        let matching = rules.clone().filter(|rule| rule.column.matches(column));
-        let is_inclusion = |rule: &ColumnRule| rule.treatment == Treatment::Include;
-        if rules.clone().any(is_inclusion) && !matching.clone().any(is_inclusion) {
+    fn treatment_by_name(&self, table: &Name, column: &str) -> &Treatment {
+        let mut list = self
+            .rules_of(table)
+            .filter(|rule| rule.treatment == Treatment::Include)
+            .peekable();
+        if list.peek().is_some() && !list.any(|rule| rule.column.matches(column)) {
             return &Treatment::Exclude;
         }
+        self.own_rule(table, column)
+    }
+
+    /// Like [`treatment_by_name`](Self::treatment_by_name), but a list excludes nothing.
+    fn own_rule(&self, table: &Name, column: &str) -> &Treatment {
+        let matching = self
+            .rules_of(table)
+            .filter(|rule| rule.column.matches(column));
         matching
             .map(|rule| &rule.treatment)
             .max()
             .unwrap_or(&Treatment::Include)
+    }
+
+    fn names_in_list(&self, table: &Name, column: &str) -> bool {
+        self.rules_of(table).any(|rule| {
+            rule.treatment == Treatment::Include && rule.column.literal() == Some(column)
+        })
+    }
+
+    fn rules_of<'a>(&'a self, (database, table): &Name) -> impl Iterator<Item = &'a ColumnRule> {
+        self.columns
+            .iter()
+            .filter(|rule| rule.table.covers(database, table))
     }
 
     fn add_rule(&mut self, text: &str, treatment: Treatment) -> Result<(), InvalidPattern> {

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | gh-ost | `_t_gho`, `_t_ghc`, `_t_ghk`, `_t_del`, `_t_20261228120000_del` |
 //! | pt-online-schema-change | `_t_new`, `_t_old`, with more leading underscores if the name is taken |
+//! | LHM | `lhmn_t`, `lhma_2026_12_28_12_00_00_000_t` |
 
 const SUFFIXES: [&str; 6] = ["_gho", "_ghc", "_ghk", "_del", "_new", "_old"];
 
@@ -24,9 +25,13 @@ pub fn originals(table: &str) -> impl Iterator<Item = &str> {
         let (name, time) = stem.rsplit_once('_')?;
         (time.len() == TIMESTAMP_DIGITS && time.bytes().all(|c| c.is_ascii_digit())).then_some(name)
     });
-    undated.into_iter().chain(stem).flat_map(|stem| {
+    let suffixed = undated.into_iter().chain(stem).flat_map(|stem| {
         std::iter::successors(stem.strip_prefix('_'), |name| name.strip_prefix('_'))
-    })
+    });
+    let archived = table
+        .strip_prefix("lhma_")
+        .map(|rest| rest.trim_start_matches(|c: char| c.is_ascii_digit() || c == '_'));
+    suffixed.chain(table.strip_prefix("lhmn_")).chain(archived)
 }
 
 /// Whether this may be the truncated name of a shadow table of `original`.

@@ -62,6 +62,9 @@ pub struct History {
     /// The same for column defaults.
     #[serde(skip)]
     pub(crate) lacks_defaults: bool,
+    /// The same for the inputs of generated columns.
+    #[serde(skip)]
+    pub(crate) lacks_lineage: bool,
     #[serde(skip)]
     pub(crate) child_index: ChildIndex,
     #[serde(skip)]
@@ -154,6 +157,10 @@ impl History {
             };
             let tokens = statement.tokens();
             let ddl = Ddl::parse(&tokens, &name.0);
+            if let Ddl::Create { body, .. } = ddl {
+                // How long it has had these columns is not known.
+                self.renames.lineage.add_columns(0, name, body);
+            }
             let definition = match ddl {
                 Ddl::Create { body, .. } => self.created(name, body, &statement),
                 _ => None,

@@ -43,6 +43,9 @@ pub(crate) async fn describe(
     let unmatched = history
         .as_ref()
         .map(|history| risks::unmatched_patterns(&selection, history));
+    let inherited = history
+        .as_ref()
+        .map(|history| risks::inherited_rules(&selection, history));
     let known = history
         .map(|history| history.list(selection.clone(), selection, SourceTraits::of(&variables)));
     let evidence = Evidence {
@@ -52,6 +55,7 @@ pub(crate) async fn describe(
             .unwrap_or_default(),
         tables: known.as_deref(),
         unmatched: unmatched.unwrap_or_default(),
+        inherited: inherited.unwrap_or_default(),
         has_query_server: catalog.cdc.query_server.is_some(),
     };
     let warnings = risks::assess(&config, &evidence);
