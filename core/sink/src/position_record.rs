@@ -2,20 +2,31 @@
 //!
 //! The Raft log stores the position about once a second, so Kafka is usually ahead. After fencing, the last
 //! record in the position topic says by how much.
+//!
+//! A snapshot's position has the real key of a row, so it is encrypted if the sink masks columns.
 
 use bytes::Bytes;
+use chacha20poly1305::aead::Aead as _;
+use chacha20poly1305::{KeyInit as _, XChaCha20Poly1305, XNonce};
+use hmac::Hmac;
 use kingbus_api::stream_position::StreamPosition;
 use kingbus_log::state::delivery::{CommitId, DeliveryChange};
 use serde::{Deserialize, Serialize};
+use sha2::Sha256;
 
 use crate::lease::Acknowledged;
 use crate::worker::Assignment;
+
+const NONCE_BYTES: usize = 24;
 
 /// Later versions must be able to read it.
 #[derive(Serialize, Deserialize)]
 struct PositionRecord {
     commit: CommitId,
     position: String,
+    /// Whether `position` is encrypted with the mask key. That needs cluster version 6.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_encrypted: bool,
     /// Only those of this transaction. It does not start until all earlier ones are stored.
     changes: Vec<DeliveryChange>,
 }
@@ -28,17 +39,25 @@ pub(crate) enum Recovery {
     Lost,
 }
 
-pub(crate) fn encode(commit: CommitId, reached: Acknowledged) -> Bytes {
+pub(crate) fn encode(commit: CommitId, reached: Acknowledged, mask_key: Option<&str>) -> Bytes {
+    let position = reached.position.to_string();
+    let key = mask_key.filter(|_| reached.position.progress.is_some());
     let record = PositionRecord {
         commit,
-        position: reached.position.to_string(),
+        position: key.map(|key| encrypt(key, &position)).unwrap_or(position),
+        is_encrypted: key.is_some(),
         changes: reached.changes,
     };
     serde_json::to_vec(&record).expect("it has no maps").into()
 }
 
 /// Compares the last committed record with the last transaction that is known to have committed.
-pub(crate) fn recover(stored: &Assignment, known: CommitId, last: Option<&[u8]>) -> Recovery {
+pub(crate) fn recover(
+    stored: &Assignment,
+    known: CommitId,
+    last: Option<&[u8]>,
+    mask_key: Option<&str>,
+) -> Recovery {
     let Ok(record) = last
         .map(serde_json::from_slice::<PositionRecord>)
         .transpose()
@@ -49,15 +68,20 @@ pub(crate) fn recover(stored: &Assignment, known: CommitId, last: Option<&[u8]>)
     match record {
         None if known.number == 0 => Recovery::Current,
         Some(record) if record.commit == known => Recovery::Current,
-        Some(record) if record.commit.sequence == known.sequence => record.adopt(stored),
+        Some(record) if record.commit.sequence == known.sequence => record.adopt(stored, mask_key),
         // A record of a later epoch means that a forced recovery has truncated the Raft log.
         Some(_) | None => Recovery::Lost,
     }
 }
 
 impl PositionRecord {
-    fn adopt(self, stored: &Assignment) -> Recovery {
-        let Some(mut position) = StreamPosition::of_stream(&self.position) else {
+    fn adopt(self, stored: &Assignment, mask_key: Option<&str>) -> Recovery {
+        let text = if self.is_encrypted {
+            mask_key.and_then(|key| decrypt(key, &self.position))
+        } else {
+            Some(self.position)
+        };
+        let Some(mut position) = text.and_then(|text| StreamPosition::of_stream(&text)) else {
             return Recovery::Lost;
         };
         let mut changes = self.changes;
@@ -75,4 +99,36 @@ impl PositionRecord {
         }
         Recovery::Ahead(Acknowledged { position, changes })
     }
+}
+
+/// The core has no random numbers, so the nonce is a keyed hash of the text.
+fn encrypt(mask_key: &str, text: &str) -> String {
+    let nonce = &derive(mask_key, "nonce", text)[..NONCE_BYTES];
+    let encrypted = cipher(mask_key).encrypt(XNonce::from_slice(nonce), text.as_bytes());
+    hex::encode([nonce, &encrypted.expect("it is short")].concat())
+}
+
+fn decrypt(mask_key: &str, text: &str) -> Option<String> {
+    let bytes = hex::decode(text).ok()?;
+    let (nonce, encrypted) = bytes.split_at_checked(NONCE_BYTES)?;
+    let plain = cipher(mask_key).decrypt(XNonce::from_slice(nonce), encrypted);
+    String::from_utf8(plain.ok()?).ok()
+}
+
+fn cipher(mask_key: &str) -> XChaCha20Poly1305 {
+    XChaCha20Poly1305::new(&derive(mask_key, "key", "").into())
+}
+
+/// It uses the mask key as the message, so that no row's value can be hashed to the result.
+fn derive(mask_key: &str, purpose: &str, text: &str) -> [u8; 32] {
+    use hmac::Mac;
+    let label = format!("kingbus position {purpose}");
+    let mac =
+        <Hmac<Sha256> as Mac>::new_from_slice(label.as_bytes()).expect("a key can have any length");
+    mac.chain_update(mask_key)
+        .chain_update([0])
+        .chain_update(text)
+        .finalize()
+        .into_bytes()
+        .into()
 }

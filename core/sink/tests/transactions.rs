@@ -1,7 +1,7 @@
 //! Tests when a Kafka sink fences, where its transactions end, and how it resolves one that is in doubt.
 
 use kingbus_api::sink_tables::{StaleReason, TableSet};
-use kingbus_api::stream_position::Job;
+use kingbus_api::stream_position::{Cursor, Job, Progress};
 use kingbus_base::types::NodeId;
 use kingbus_base::version::Version;
 use kingbus_binlog::scn::Scn;
@@ -243,4 +243,29 @@ fn failed_transaction_is_retried_up_to_the_failed_record() {
     )));
     node.wait(1_000);
     assert_eq!(node.transactions, ["1/1 1/2", "1/3"]);
+}
+
+#[test]
+fn position_record_of_a_sink_with_masks_shows_no_key_and_is_still_adopted() {
+    let settings = json!({ "mask_columns": "d.t.id", "mask_key": "sesame" });
+    let mut node = Node::new(exactly_once(settings));
+    let progress = Progress {
+        jobs: [Job::default()].into(),
+        cursor: Some(Cursor {
+            after: vec![b"ann@example.com".to_vec()],
+            ..Cursor::default()
+        }),
+        ..Progress::default()
+    };
+    let chunk_end = Event::Boundary {
+        scn: Scn(1),
+        progress: Some(Box::new(progress.clone())),
+        milestones: Vec::new(),
+    };
+    let read = Event::Change(row(ChangeKind::Read, 1, "hash"));
+    crash_in_commit(&mut node, vec![read, chunk_end]);
+    let record = node.position_record.as_deref().expect("it was sent");
+    assert!(!String::from_utf8_lossy(record).contains(&progress.to_string()));
+    node.wait(10_000);
+    assert_eq!(node.log.stored().position.progress, Some(progress));
 }

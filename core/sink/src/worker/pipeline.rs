@@ -170,9 +170,7 @@ impl Pipeline {
         activity: &mut Activity,
     ) -> Result<(), End> {
         match result {
-            Ok(record) => self
-                .producer
-                .fenced(record, stored, lease, &self.config.name)?,
+            Ok(record) => self.producer.fenced(record, stored, lease, &self.config)?,
             Err(error) => self.producer.fence_failed(error, lease, now_ms, activity),
         }
         Ok(())
@@ -206,7 +204,8 @@ impl Pipeline {
             for advance in self.outbox.batch_advances() {
                 reached.advance(advance.clone());
             }
-            batch.position_record = Some(self.producer.position_record(reached));
+            batch.position_record =
+                Some(self.producer.position_record(reached, stored, &self.config));
         }
         activity.outputs.push_back(Output::Send(batch));
     }

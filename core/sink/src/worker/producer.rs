@@ -110,8 +110,9 @@ impl Producer {
         position_record: Option<Bytes>,
         stored: &Assignment,
         lease: &mut Lease,
-        name: &str,
+        config: &Config,
     ) -> Result<(), End> {
+        let (name, mask_key) = (&*config.name, config.settings.mask_key.as_deref());
         assert_eq!(self.state, State::Fencing);
         self.set_fencing(Fencing::Active, lease);
         debug!(
@@ -124,7 +125,7 @@ impl Producer {
             .last_commit
             .filter(|_| !injected(Bug::KafkaPositionIgnored))
         {
-            match position_record::recover(stored, known, position_record.as_deref()) {
+            match position_record::recover(stored, known, position_record.as_deref(), mask_key) {
                 Recovery::Current => {}
                 // The next epoch opens its stream there.
                 Recovery::Ahead(reached) => {
@@ -196,8 +197,16 @@ impl Producer {
     }
 
     /// Returns the record for the next transaction.
-    pub(super) fn position_record(&self, reached: Acknowledged) -> Bytes {
-        position_record::encode(self.next_commit(), reached)
+    pub(super) fn position_record(
+        &self,
+        reached: Acknowledged,
+        stored: &Assignment,
+        config: &Config,
+    ) -> Bytes {
+        let mask_key = config.settings.mask_key.as_deref();
+        // An older node could not take over.
+        let key = mask_key.filter(|_| stored.cluster_version >= Version::SIXTH);
+        position_record::encode(self.next_commit(), reached, key)
     }
 
     pub(super) fn committed(&mut self, lease: &mut Lease) {
