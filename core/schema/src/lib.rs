@@ -50,6 +50,7 @@ mod tests;
 pub mod tool_tables;
 mod tracker;
 mod wait;
+mod widening;
 
 pub use access::Access;
 pub use access::is_system_database;
@@ -70,6 +71,7 @@ pub use renames::Renames;
 pub use schedule::{Conditions, Outcome, Read, Schedule};
 pub use snapshot::{Reply, Scope, Snapshot, SnapshotError};
 pub use source_traits::SourceTraits;
+pub use stale::Consumer;
 pub use statement::sql_mode;
 pub use statement::{Author, Statement};
 pub use tracker::{Draft, Lookup, Tracker, Update};

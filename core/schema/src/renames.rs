@@ -200,6 +200,15 @@ impl FormerNames<'_> {
         names
     }
 
+    /// Whether any column may be computed from this one.
+    pub(crate) fn is_input(&self, column: &str) -> bool {
+        let names = self.of_column(column);
+        self.inputs
+            .values()
+            .flatten()
+            .any(|input| names.contains(*input))
+    }
+
     /// Returns all names of the columns from which one is computed, also through others.
     pub(crate) fn inputs_of(&self, column: &str) -> BTreeSet<String> {
         let mut found = BTreeSet::new();

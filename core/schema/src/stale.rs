@@ -1,31 +1,50 @@
 //! Decides which tables DDL makes stale for a consumer that only upserts and deletes rows, and that
 //! reads a missing column as NULL. Whatever is not known to be harmless makes a table stale.
 
-use std::collections::BTreeSet;
-
 use kingbus_api::sink_tables::{StaleReason, TableSet};
 use kingbus_base::sql::Token;
 
-use super::charsets::{fold_case, is_same_name};
-use super::column::{StringType, position};
+use super::charsets::is_same_name;
+use super::column::position;
 use super::definition::Scope;
 use super::grammar::{Alteration, ColumnClause};
 use super::history::State;
 use super::indexes::IndexKind;
-use super::{Column, Ddl, DdlKind, Definition, Family, History, Name, Statement, TableEffect};
+use super::widening::{has_same_schema, holds_all_values};
+use super::{
+    Column, Ddl, DdlKind, Definition, Family, History, Name, Statement, TableEffect, sql_mode,
+};
 
 /// A conversion to one of these engines keeps all rows.
 const DURABLE_ENGINES: [&str; 3] = ["InnoDB", "MyISAM", "Aria"];
 
+/// What it takes to tell whether DDL affects a consumer's copy.
+#[derive(Clone, Copy)]
+pub struct Consumer<'a> {
+    /// Whether it receives a column.
+    pub is_visible: &'a dyn Fn(&Name, &str) -> bool,
+    /// Whether the bytes of a key depend on the exact types of its columns.
+    pub has_typed_keys: bool,
+}
+
+/// A table that DDL changes, as a consumer sees it.
+pub(crate) struct Altered<'a> {
+    pub(crate) table: &'a Name,
+    pub(crate) history: Option<&'a History>,
+    pub(crate) consumer: Consumer<'a>,
+    /// Whether the statement's `sql_mode` applies to the rows.
+    pub(crate) may_be_strict: bool,
+}
+
 impl Ddl<'_> {
-    /// Returns what this DDL of transaction `number` makes stale. `is_visible` tells whether the
-    /// consumer receives a column. The history need not include the transaction.
+    /// Returns what this DDL of transaction `number` makes stale. The history need not include the
+    /// transaction.
     pub fn stale_tables(
         &self,
         statement: &Statement<'_>,
         history: Option<&History>,
         number: u64,
-        is_visible: impl Fn(&Name, &str) -> bool,
+        consumer: Consumer<'_>,
     ) -> Vec<(TableSet, StaleReason)> {
         match self {
             Ddl::Unreadable => return vec![(TableSet::All, StaleReason::UnknownDdl)],
@@ -63,9 +82,13 @@ impl Ddl<'_> {
                 }
                 DdlKind::Alter if self.reorganizes_list() => Some(StaleReason::Partition),
                 DdlKind::Alter => {
-                    self.alter_reason(statement, table, before(table).known(), &|column| {
-                        is_visible(table, column)
-                    })
+                    let altered = Altered {
+                        table,
+                        history,
+                        consumer,
+                        may_be_strict: true,
+                    };
+                    self.alter_reason(statement, &altered, before(table).known())
                 }
                 DdlKind::Rename => rename_reason(&effect, was_absent),
                 DdlKind::Truncate => Some(StaleReason::Truncated),
@@ -117,21 +140,20 @@ impl Ddl<'_> {
         clauses.contains(&["REORGANIZE PARTITION"]) && clauses.contains(&["VALUES IN"])
     }
 
-    fn alter_reason(
+    pub(crate) fn alter_reason(
         &self,
         statement: &Statement<'_>,
-        table: &Name,
+        altered: &Altered<'_>,
         before: Option<&Definition>,
-        is_visible: &dyn Fn(&str) -> bool,
     ) -> Option<StaleReason> {
         let Some(alteration) = self.row_preserving_alteration(before, statement) else {
             return Some(StaleReason::KeyChanged);
         };
         let Some(before) = before.filter(|known| !known.is_partial) else {
-            return reason_without_definition(&alteration, is_visible);
+            return reason_without_definition(&alteration, &|column| altered.is_visible(column));
         };
-        match before.alter(&alteration, &scope(statement, table)) {
-            Some(after) => compare(before, &after, &alteration, is_visible),
+        match before.alter(&alteration, &scope(statement, altered.table)) {
+            Some(after) => altered.compare(before, &after, &alteration, statement),
             None => Some(StaleReason::KeyChanged),
         }
     }
@@ -211,58 +233,76 @@ fn reason_without_definition(
     adds_values(alteration, is_visible).then_some(StaleReason::Altered)
 }
 
-fn compare(
-    before: &Definition,
-    after: &Definition,
-    alteration: &Alteration<'_>,
-    is_visible: &dyn Fn(&str) -> bool,
-) -> Option<StaleReason> {
-    if record_key(before, is_visible) != record_key(after, is_visible) {
-        return Some(StaleReason::KeyChanged);
-    }
-    // An expression can depend on a hidden column, a collation or a display width, and be part of the key.
-    let redefines = alteration.converts.is_some()
-        || alteration.columns.iter().any(|clause| clause.old.is_some());
-    if before.has_generated && redefines {
-        return Some(StaleReason::KeyChanged);
-    }
-    let key = record_key(before, is_visible);
-    let mut is_altered = adds_values(alteration, is_visible);
-    for column in &before.columns {
-        if is_visible(&column.name) && !is_kept(column, after, alteration) {
-            if key.iter().any(|(name, ..)| *name == column.name) {
-                return Some(StaleReason::KeyChanged);
-            }
-            is_altered = true;
+impl Altered<'_> {
+    fn compare(
+        &self,
+        before: &Definition,
+        after: &Definition,
+        alteration: &Alteration<'_>,
+        statement: &Statement<'_>,
+    ) -> Option<StaleReason> {
+        if !self.keeps_key(before, after) {
+            return Some(StaleReason::KeyChanged);
         }
+        // An expression can depend on a hidden column, a collation or a display width, and be part of the key.
+        let mut redefined = alteration.columns.iter().filter_map(|clause| clause.old);
+        if before.has_generated
+            && (alteration.converts.is_some() || redefined.any(|column| self.may_be_input(column)))
+        {
+            return Some(StaleReason::KeyChanged);
+        }
+        let is_strict = self.may_be_strict
+            && statement.sql_mode & sql_mode::STRICT != 0
+            && !before.has_other_engine
+            && !after.has_other_engine;
+        let key = self.record_key(before);
+        let mut is_altered = adds_values(alteration, &|column| self.is_visible(column));
+        for column in &before.columns {
+            if self.is_visible(&column.name) && !is_kept(column, after, alteration, is_strict) {
+                if key.contains(&column) {
+                    return Some(StaleReason::KeyChanged);
+                }
+                is_altered = true;
+            }
+        }
+        // A hidden column that takes the name of another one hides that name.
+        is_altered |= alteration
+            .renames()
+            .any(|(_, new)| position(&before.columns, new).is_some());
+        is_altered.then_some(StaleReason::Altered)
     }
-    // A hidden column that takes the name of another one hides that name.
-    is_altered |= alteration
-        .renames()
-        .any(|(_, new)| position(&before.columns, new).is_some());
-    is_altered.then_some(StaleReason::Altered)
-}
 
-/// Returns the names and types of the key's columns. Members count, because a key with a schema lists
-/// them. Records have no key if a part of it is hidden.
-fn record_key<'a>(
-    table: &'a Definition,
-    is_visible: &dyn Fn(&str) -> bool,
-) -> Vec<(&'a str, Family, bool, &'a [String])> {
-    let columns = table.key().into_iter().map(|at| &table.columns[at]);
-    if !columns.clone().all(|column| is_visible(&column.name)) {
-        return Vec::new();
+    /// Whether records have the same key, as long as its columns keep their values.
+    pub(crate) fn keeps_key(&self, before: &Definition, after: &Definition) -> bool {
+        let [old, new] = [before, after].map(|table| self.record_key(table));
+        let is_same = |(old, new): (&&Column, &&Column)| {
+            old.name == new.name && (!self.consumer.has_typed_keys || has_same_schema(old, new))
+        };
+        old.len() == new.len() && old.iter().zip(&new).all(is_same)
     }
-    columns
-        .map(|column| {
-            (
-                &*column.name,
-                column.family,
-                column.unsigned,
-                &*column.values,
-            )
+
+    /// Records have no key if a part of it is hidden.
+    fn record_key<'a>(&self, table: &'a Definition) -> Vec<&'a Column> {
+        let columns = Vec::from_iter(table.key().into_iter().map(|at| &table.columns[at]));
+        if !columns.iter().all(|column| self.is_visible(&column.name)) {
+            return Vec::new();
+        }
+        columns
+    }
+
+    fn is_visible(&self, column: &str) -> bool {
+        (self.consumer.is_visible)(self.table, column)
+    }
+
+    fn may_be_input(&self, column: &str) -> bool {
+        let history = self.history.filter(|history| !history.lacks_lineage);
+        history.is_none_or(|history| {
+            history
+                .renames
+                .former_names(self.table, u64::MAX)
+                .is_input(column)
         })
-        .collect()
+    }
 }
 
 fn adds_values(alteration: &Alteration<'_>, is_visible: &dyn Fn(&str) -> bool) -> bool {
@@ -284,7 +324,7 @@ fn adds_values(alteration: &Alteration<'_>, is_visible: &dyn Fn(&str) -> bool) -
 }
 
 /// Whether a column keeps its name and all of its values.
-fn is_kept(old: &Column, after: &Definition, alteration: &Alteration<'_>) -> bool {
+fn is_kept(old: &Column, after: &Definition, alteration: &Alteration<'_>, is_strict: bool) -> bool {
     let is_it = |name: &str| is_same_name(name, &old.name);
     let Some(new) = after.columns.iter().find(|new| new.name == old.name) else {
         return false;
@@ -300,32 +340,9 @@ fn is_kept(old: &Column, after: &Definition, alteration: &Alteration<'_>) -> boo
         .iter()
         .find(|clause| clause.old.is_some_and(is_it))
     {
-        Some(clause) => !clause.is_generated && holds_all_values(old, new),
-        None if is_converted => holds_all_values(old, new),
+        Some(clause) => !clause.is_generated && holds_all_values(old, new, is_strict),
+        None if is_converted => holds_all_values(old, new, is_strict),
         None => old.nullable == new.nullable,
-    }
-}
-
-fn holds_all_values(old: &Column, new: &Column) -> bool {
-    let may_replace_nulls = old.nullable != Some(false) && new.nullable != Some(true);
-    let may_replace_zeros = new.attributes.is_auto_increment && !old.attributes.is_auto_increment;
-    if may_replace_nulls
-        || may_replace_zeros
-        || old.charset != new.charset
-        || old.column_type.is_none()
-    {
-        return false;
-    }
-    match (old.family, new.family, old.string_type.zip(new.string_type)) {
-        (Family::Int(from), Family::Int(to), _) => from <= to && old.unsigned == new.unsigned,
-        (Family::Enum, Family::Enum, _) | (Family::Set, Family::Set, _) => {
-            // Another collation may merge members that differ only in case.
-            let distinct: BTreeSet<_> = old.values.iter().map(|member| fold_case(member)).collect();
-            new.values.starts_with(&old.values) && distinct.len() == old.values.len()
-        }
-        (_, _, Some((StringType::Varchar(from), StringType::Varchar(to)))) => from <= to,
-        (_, _, Some((StringType::Text(from), StringType::Text(to)))) => from <= to,
-        _ => old.column_type == new.column_type,
     }
 }
 

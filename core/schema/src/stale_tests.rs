@@ -7,7 +7,7 @@ use kingbus_binlog::Flavor;
 use kingbus_binlog::scn::Scn;
 
 use crate::merge::tests::{ddl, name, read, tracked};
-use crate::{Ddl, History, SchemaFollower, Statement};
+use crate::{Consumer, Ddl, History, SchemaFollower, Statement};
 
 const FAMILY: [(&str, &str); 3] = [
     ("p", "id INT KEY, code INT UNIQUE"),
@@ -22,6 +22,11 @@ const FAMILY: [(&str, &str); 3] = [
 ];
 const FROM_PARENT: &str = "c true Some([1]) true, g true None false";
 const FROM_UNKNOWN: &str = "c true Some([]) true, g true Some([]) true";
+
+const TYPED: Consumer<'static> = Consumer {
+    is_visible: &|_, column| column != "hidden",
+    has_typed_keys: true,
+};
 
 fn cascades(history: &History, parent: &str, number: u64) -> String {
     let texts = history
@@ -214,7 +219,7 @@ fn only_ddl_that_is_known_to_be_harmless_makes_nothing_stale() {
                 &statement,
                 Some(history),
                 12,
-                |_, column| column != "hidden",
+                TYPED,
             );
             let stale = stale
                 .iter()
@@ -254,7 +259,7 @@ fn effect_of_ddl_depends_on_the_server_and_the_session() {
             statement.text = format!("ALTER TABLE t {clauses}").into();
             let tokens = statement.tokens();
             Ddl::parse(&tokens, "d")
-                .stale_tables(&statement, Some(&history), 12, |_, _| true)
+                .stale_tables(&statement, Some(&history), 12, TYPED)
                 .len()
         });
         assert_eq!(counts, [0, 1], "{clauses}");
@@ -269,4 +274,56 @@ fn read_does_not_tell_the_parent_from_before_its_rename() {
     read(&mut history, 23, &FAMILY);
     assert!(cascades(&history, "old", 21).starts_with("c true"));
     assert_eq!(cascades(&history, "p", 23), FROM_PARENT);
+}
+
+#[test]
+fn wider_column_makes_nothing_stale() {
+    let history = tracked(&[(
+        "t",
+        "id INT KEY, v VARCHAR(9) CHARSET utf8mb3, d DECIMAL(8, 2), u INT UNSIGNED, ts TIMESTAMP NULL, \
+         e ENUM('b', 'c') CHARSET latin1, s SET('b', 'c') CHARSET latin1, n INT, twice INT AS (n * 2)",
+    )]);
+    let untyped = Consumer {
+        has_typed_keys: false,
+        ..TYPED
+    };
+    let strict = crate::sql_mode::STRICT;
+    for (clause, sql_mode, consumer, is_stale) in [
+        (
+            "v VARCHAR(9) CHARSET utf8mb3 NOT NULL",
+            strict,
+            TYPED,
+            false,
+        ),
+        ("v VARCHAR(9) CHARSET utf8mb3 NOT NULL", 0, TYPED, true),
+        ("ts TIMESTAMP NOT NULL", strict, TYPED, true),
+        ("v TEXT CHARSET utf8mb4", 0, TYPED, false),
+        ("v TEXT CHARSET latin1", strict, TYPED, true),
+        ("d DECIMAL(12, 2)", 0, TYPED, false),
+        ("d DECIMAL(12, 3)", 0, TYPED, true),
+        ("d DECIMAL(12, 2) UNSIGNED", 0, TYPED, true),
+        ("u BIGINT", 0, TYPED, false),
+        ("u INT", 0, TYPED, true),
+        ("id BIGINT", 0, untyped, false),
+        ("id BIGINT", 0, TYPED, true),
+        ("id SMALLINT", 0, untyped, true),
+        ("e ENUM('c', 'a', 'b') CHARSET latin1", 0, TYPED, false),
+        ("e ENUM('B', 'b', 'c') CHARSET latin1", 0, TYPED, true),
+        ("s SET('a', 'b', 'c') CHARSET latin1", 0, TYPED, false),
+        ("s SET('c', 'b') CHARSET latin1", 0, TYPED, true),
+        ("n BIGINT", 0, TYPED, true),
+    ] {
+        let statement = Statement {
+            text: format!("ALTER TABLE t MODIFY {clause}").into(),
+            sql_mode,
+            ..Statement::default()
+        };
+        let stale = Ddl::parse(&statement.tokens(), "d").stale_tables(
+            &statement,
+            Some(&history),
+            12,
+            consumer,
+        );
+        assert_eq!(!stale.is_empty(), is_stale, "{clause}");
+    }
 }

@@ -20,6 +20,8 @@ pub mod sql_mode {
     /// From `POSTGRESQL` to `ANSI`. With each of them, the server omits some options from its DDL.
     pub(crate) const OMITS_OPTIONS: u64 = (1 << 19) - (1 << 8);
     pub const NO_BACKSLASH_ESCAPES: u64 = 1 << 20;
+    /// `STRICT_TRANS_TABLES` and `STRICT_ALL_TABLES`.
+    pub(crate) const STRICT: u64 = 3 << 21;
     pub(crate) const NO_ENGINE_SUBSTITUTION: u64 = 1 << 30;
 }
 

@@ -1,6 +1,7 @@
 //! Handles query events: transaction control, DDL and statement-format writes.
 
 use kingbus_binlog::event::Query;
+use kingbus_schema::filter::shadow;
 use kingbus_schema::{Ddl, Name, Statement, fold_case, service_tables, target, tool_tables};
 
 use super::decoder::{Decoder, Pending, Purpose};
@@ -55,8 +56,15 @@ impl Decoder {
                 self.end_unless_block(out)
             }
             StatementKind::Change => {
-                self.report_statement(accessed_databases(query));
-                self.put_statement(&statement, out);
+                let target = self.only_target(&statement);
+                let is_bookkeeping = |name: &&Name| {
+                    self.is_tool_table(name) && shadow::originals(&name.1).next().is_none()
+                };
+                match target.as_ref().filter(is_bookkeeping) {
+                    Some(table) => self.report_tool_statement(table.clone()),
+                    None => self.report_statement(accessed_databases(query)),
+                }
+                self.put_statement(&statement, target, out);
                 self.end_unless_block(out);
             }
         }
@@ -64,16 +72,13 @@ impl Decoder {
     }
 
     /// It may change any table, whatever its default database is. Only a scan tells the likely ones apart.
-    fn put_statement(&mut self, statement: &Statement<'_>, out: &mut Vec<u8>) {
-        let target = self
-            .lines
-            .scanner
-            .as_ref()
-            .and_then(|_| target::only(statement));
-        if let Some(mut name) = target {
-            if self.folds_case {
-                name = (fold_case(&name.0), fold_case(&name.1));
-            }
+    fn put_statement(
+        &mut self,
+        statement: &Statement<'_>,
+        target: Option<Name>,
+        out: &mut Vec<u8>,
+    ) {
+        if let Some(name) = target.filter(|_| self.lines.scanner.is_some()) {
             let is_tool = self.is_tool_table(&name);
             // Triggers and foreign keys rarely lead to another database.
             let is_unrelated = is_tool || !self.tables.scope.filter.wants_some_of(&name.0);
@@ -91,6 +96,18 @@ impl Decoder {
         } else {
             self.lines.put(out, Op::Statement, "", None);
         }
+    }
+
+    fn only_target(&self, statement: &Statement<'_>) -> Option<Name> {
+        if self.lines.scanner.is_none() && self.unlogged.is_none() {
+            return None;
+        }
+        let name = target::only(statement)?;
+        Some(if self.folds_case {
+            (fold_case(&name.0), fold_case(&name.1))
+        } else {
+            name
+        })
     }
 
     /// A table that is selected alone is the user's.

@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 
 use kingbus_api::sink_tables::{StaleReason, TableSet};
 use kingbus_base::injected::{Bug, injected};
+use kingbus_rows::Decimals;
 use kingbus_rows::image::flags;
 use kingbus_rows::table_map::Table;
-use kingbus_schema::{Ddl, History, Name, Statement};
+use kingbus_schema::{Consumer, Ddl, History, Name, Statement};
 
 use super::StreamOptions;
 use super::cascades::Cascades;
@@ -22,6 +23,7 @@ pub(super) struct Unlogged {
     pub(super) cascades: Cascades,
     source_logs_cascades: bool,
     misses_cascades: bool,
+    has_typed_keys: bool,
     /// The selected tables with row events in the current transaction.
     written: Vec<Name>,
     /// What the current transaction has made stale so far, with the name of the reason.
@@ -33,6 +35,9 @@ impl Unlogged {
         Unlogged {
             source_logs_cascades: options.source.logs_cascades,
             misses_cascades: options.misses_cascades,
+            has_typed_keys: options.with_schema
+                || options.is_debezium_compatible
+                || options.decimals != Decimals::String,
             ..Unlogged::default()
         }
     }
@@ -157,6 +162,11 @@ impl Decoder {
         }
     }
 
+    /// Reports a checksum or heartbeat tool's write in statement format. Its table has no triggers.
+    pub(super) fn report_tool_statement(&mut self, table: Name) {
+        self.report_write(TableSet::Table(table), StaleReason::Statement, true);
+    }
+
     pub(super) fn report_ddl(&mut self, ddl: &Ddl<'_>, statement: &Statement<'_>) {
         self.forget_cascades();
         if is_analyzed_write(statement) {
@@ -172,11 +182,15 @@ impl Decoder {
             self.report_stale(TableSet::Table(table), StaleReason::KeyChanged);
         }
         let is_visible = |name: &Name, column: &str| self.tables.scope.wants_column(name, column);
+        let consumer = Consumer {
+            is_visible: &is_visible,
+            has_typed_keys: self.unlogged.as_ref().is_none_or(|own| own.has_typed_keys),
+        };
         for (tables, reason) in ddl.stale_tables(
             statement,
             self.schema.history(),
             self.scn().number(),
-            is_visible,
+            consumer,
         ) {
             // In Kafka, only a table's own markers can remove the rows of a dropped database.
             if let (TableSet::Database(database), Some(history)) = (&tables, self.schema.history())
