@@ -70,6 +70,10 @@ pub struct SinkSettings {
     /// The key of that hash. Generated if it is omitted. Never shown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mask_key: Option<String>,
+    /// Whether to leave out the shadow tables of online schema changes, and to judge a cutover as its
+    /// `ALTER TABLE`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub skip_shadow_tables: Option<bool>,
     /// What to do when a table becomes stale: `alert` (the default), `resnapshot` or `ignore`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub on_stale: Option<String>,

@@ -18,6 +18,7 @@ mod charsets;
 mod column;
 mod coverage;
 mod cursor;
+mod cutovers;
 mod ddl;
 mod defaults;
 mod definition;

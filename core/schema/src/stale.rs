@@ -25,6 +25,8 @@ pub struct Consumer<'a> {
     pub is_visible: &'a dyn Fn(&Name, &str) -> bool,
     /// Whether the bytes of a key depend on the exact types of its columns.
     pub has_typed_keys: bool,
+    /// Whether a table that is named like a shadow table has the rows of its original when it replaces that.
+    pub trusts_cutovers: bool,
 }
 
 /// A table that DDL changes, as a consumer sees it.
@@ -90,7 +92,14 @@ impl Ddl<'_> {
                     };
                     self.alter_reason(statement, &altered, before(table).known())
                 }
-                DdlKind::Rename => rename_reason(&effect, was_absent),
+                DdlKind::Rename => match self.cutover().zip(history) {
+                    Some(((original, shadow), history))
+                        if consumer.trusts_cutovers && original == table =>
+                    {
+                        history.cutover_reason(table, shadow, number, consumer)
+                    }
+                    Some(_) | None => rename_reason(&effect, was_absent),
+                },
                 DdlKind::Truncate => Some(StaleReason::Truncated),
                 DdlKind::ExchangePartition
                 | DdlKind::DropPartition
@@ -159,7 +168,7 @@ impl Ddl<'_> {
     }
 
     /// Returns `None` if the statement is not understood or may remove rows.
-    fn row_preserving_alteration(
+    pub(crate) fn row_preserving_alteration(
         &self,
         before: Option<&Definition>,
         statement: &Statement<'_>,

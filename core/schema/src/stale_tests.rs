@@ -26,6 +26,7 @@ const FROM_UNKNOWN: &str = "c true Some([]) true, g true Some([]) true";
 const TYPED: Consumer<'static> = Consumer {
     is_visible: &|_, column| column != "hidden",
     has_typed_keys: true,
+    trusts_cutovers: false,
 };
 
 fn cascades(history: &History, parent: &str, number: u64) -> String {

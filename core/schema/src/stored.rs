@@ -20,6 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use super::column::{Attributes, Column, Family};
 use super::coverage::Coverage;
+use super::cutovers::ShadowAlters;
 use super::defaults::StoredDefaults;
 use super::definition::Definition;
 use super::foreign_keys::Reference;
@@ -121,11 +122,15 @@ impl History {
 enum Field {
     LacksLineage,
     Lineage(Lineage),
+    ShadowAlters(ShadowAlters),
 }
 
 impl Field {
     fn list(history: &History) -> Vec<Field> {
-        let mut fields = vec![Field::Lineage(history.renames.lineage.clone())];
+        let mut fields = vec![
+            Field::Lineage(history.renames.lineage.clone()),
+            Field::ShadowAlters(history.shadow_alters.clone()),
+        ];
         fields.extend(history.lacks_lineage.then_some(Field::LacksLineage));
         fields
     }
@@ -134,6 +139,7 @@ impl Field {
         match self {
             Field::LacksLineage => history.lacks_lineage = true,
             Field::Lineage(lineage) => history.renames.lineage = lineage,
+            Field::ShadowAlters(alters) => history.shadow_alters = alters,
         }
     }
 }

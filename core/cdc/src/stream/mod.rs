@@ -96,6 +96,8 @@ pub struct StreamOptions {
     pub events: Option<Encoding>,
     /// Whether the sink has passed row changes while no foreign keys were known.
     pub misses_cascades: bool,
+    /// Whether the cutover of an online schema change makes a table stale only if its `ALTER` would.
+    pub trusts_cutovers: bool,
 }
 
 impl StreamOptions {

@@ -24,6 +24,7 @@ pub(super) struct Unlogged {
     source_logs_cascades: bool,
     misses_cascades: bool,
     has_typed_keys: bool,
+    trusts_cutovers: bool,
     /// The selected tables with row events in the current transaction.
     written: Vec<Name>,
     /// What the current transaction has made stale so far, with the name of the reason.
@@ -35,6 +36,7 @@ impl Unlogged {
         Unlogged {
             source_logs_cascades: options.source.logs_cascades,
             misses_cascades: options.misses_cascades,
+            trusts_cutovers: options.trusts_cutovers,
             has_typed_keys: options.with_schema
                 || options.is_debezium_compatible
                 || options.decimals != Decimals::String,
@@ -185,6 +187,10 @@ impl Decoder {
         let consumer = Consumer {
             is_visible: &is_visible,
             has_typed_keys: self.unlogged.as_ref().is_none_or(|own| own.has_typed_keys),
+            trusts_cutovers: self
+                .unlogged
+                .as_ref()
+                .is_some_and(|own| own.trusts_cutovers),
         };
         for (tables, reason) in ddl.stale_tables(
             statement,

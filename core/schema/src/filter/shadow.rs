@@ -34,6 +34,12 @@ pub fn originals(table: &str) -> impl Iterator<Item = &str> {
     suffixed.chain(table.strip_prefix("lhmn_")).chain(archived)
 }
 
+/// Returns the table patterns that exclude all shadow tables.
+pub fn exclusions() -> String {
+    let patterns = SUFFIXES.map(|suffix| format!("!*._*{suffix}"));
+    patterns.join(",") + ",!*.lhmn_*,!*.lhma_*"
+}
+
 /// Whether this may be the truncated name of a shadow table of `original`.
 pub(super) fn is_truncated(table: &str, original: &str) -> bool {
     let [kept, original] =

@@ -12,6 +12,7 @@ use super::charsets::fold_case;
 use super::column::position;
 use super::coverage::Coverage;
 use super::cursor::Cursor;
+use super::cutovers::ShadowAlters;
 use super::ddl::{Ddl, Name};
 use super::definition::{Definition, Scope};
 use super::effects::DdlKind;
@@ -69,6 +70,8 @@ pub struct History {
     pub(crate) child_index: ChildIndex,
     #[serde(skip)]
     pub(crate) renames: Renames,
+    #[serde(skip)]
+    pub(crate) shadow_alters: ShadowAlters,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -176,6 +179,7 @@ impl History {
     pub fn follow(&mut self, number: u64, statement: &Statement<'_>) {
         let tokens = statement.tokens();
         let ddl = Ddl::parse(&tokens, &statement.database);
+        self.note_shadow_alter(number, &ddl, statement);
         self.renames.follow(number, &ddl);
         let may_be_temporary = self.logs_temporary_tables
             && statement.may_use_temporary_table
@@ -408,6 +412,7 @@ impl History {
                 .saturating_add(renumbered)
                 .saturating_sub(last)
         });
+        self.shadow_alters = ShadowAlters::default();
         self.until = renumbered;
         self.coverage = Coverage::after(Some(0), renumbered);
     }

@@ -135,7 +135,7 @@ impl Indexes {
             .collect()
     }
 
-    fn unique_parts(&self) -> Vec<Vec<KeyPart>> {
+    pub(crate) fn unique_parts(&self) -> Vec<Vec<KeyPart>> {
         let unique = self.0.iter().filter(|index| index.kind != IndexKind::Other);
         unique.map(|index| index.parts.clone()).collect()
     }

@@ -95,4 +95,5 @@ keys! {
     registry_user: Kafka, FIFTH, Public;
     registry_password: Kafka, FIFTH, Secret;
     registry_ca: Kafka, FIFTH, Public;
+    skip_shadow_tables: Any, SIXTH, Public;
 }

@@ -8,6 +8,7 @@ use kingbus_cdc::event::Encoding;
 use kingbus_cdc::routing::{Routing, TableInKey};
 use kingbus_rows::{Decimals, Format};
 use kingbus_schema::Selection;
+use kingbus_schema::filter::shadow;
 
 use super::Config;
 
@@ -91,7 +92,11 @@ pub(super) fn routing(settings: &SinkSettings, prefix: &str) -> Result<Routing, 
 
 fn selection(settings: &SinkSettings) -> Result<Selection, InvalidValue> {
     let text = |setting: &Option<String>| setting.clone().unwrap_or_default();
-    text(&settings.tables)
+    let mut tables = text(&settings.tables);
+    if settings.skip_shadow_tables == Some(true) {
+        tables = format!("{},{tables}", shadow::exclusions());
+    }
+    tables
         .parse::<Selection>()
         .map_err(|error| InvalidValue::of("tables", error))?
         .without_columns(&text(&settings.exclude_columns))
@@ -146,6 +151,7 @@ pub(super) fn stream_options(
         routing: is_kafka.then(|| routing(settings, prefix)).transpose()?,
         xa_at_commit: true,
         tolerant: true,
+        trusts_cutovers: settings.skip_shadow_tables == Some(true),
         splits_key_changes: is_kafka,
         events: Some(if is_kafka && format == Format::Debezium {
             Encoding::DebeziumRecord

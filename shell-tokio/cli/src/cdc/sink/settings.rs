@@ -45,6 +45,9 @@ pub(crate) struct SettingsArgs {
     /// Maximum rows per second of a snapshot [default: 0, no limit]
     #[arg(long, value_name = "ROWS", value_parser = number::<u64>)]
     snapshot_rate: Option<u64>,
+    /// Leave out the shadow tables of pt-online-schema-change, gh-ost and LHM, and treat a cutover as its ALTER
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
+    skip_shadow_tables: Option<bool>,
     /// When a table becomes stale: alert, resnapshot or ignore [default: alert]
     #[arg(long, value_name = "ACTION")]
     on_stale: Option<String>,
@@ -214,6 +217,7 @@ impl SettingsArgs {
             mask_key,
             include_columns: self.include_columns,
             mask_columns: self.mask_columns,
+            skip_shadow_tables: self.skip_shadow_tables,
             on_stale: self.on_stale,
             resnapshot_interval: self.resnapshot_interval,
             markers: self.markers,
