@@ -15,9 +15,12 @@ pub struct SinkTable {
     pub table: String,
     /// `reading`, `live` or `stale`. A stale table stays stale while it is read again.
     pub state: TableState,
-    /// Why it is stale.
+    /// Why it has last become stale.
     pub reason: Option<StaleReason>,
-    /// The reason in words.
+    /// All reasons that have not been repaired, that one first.
+    #[serde(default)]
+    pub reasons: Vec<StaleReason>,
+    /// Those reasons in words.
     pub text: Option<String>,
     /// The transaction at which it last became stale.
     pub scn: Option<u64>,
@@ -74,6 +77,7 @@ impl SinkTable {
             table,
             state,
             reason: None,
+            reasons: Vec::new(),
             text: None,
             scn: None,
         }

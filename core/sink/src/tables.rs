@@ -29,8 +29,8 @@ pub fn list(stored: &Assignment, names: impl IntoIterator<Item = Name>) -> Vec<S
     let mut all: BTreeSet<_> = names.into_iter().map(TableSet::Table).collect();
     all.extend(stale.marks().map(|(tables, _)| tables.clone()));
     all.extend(cursor.map(|cursor| TableSet::Table(cursor.table.clone())));
-    let describe = |tables: &TableSet| match (stale.mark_of(tables), tables) {
-        (Some(mark), _) => mark.describe(tables),
+    let describe = |tables: &TableSet| match (stale.describe(tables), tables) {
+        (Some(described), _) => described,
         (None, TableSet::Table(name)) if is_unread(name) => {
             SinkTable::new(tables.to_string(), TableState::Reading)
         }

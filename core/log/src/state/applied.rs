@@ -395,6 +395,10 @@ impl Applied {
                 }
             }
         }
+        // An older node keeps only the latest reason, and all nodes must have the same state.
+        if self.cluster_version < Version::SIXTH {
+            self.catalog.cdc.set_earlier_reasons(Default::default());
+        }
     }
 
     /// Marks everything before `base` as purged, unless the log has already been purged further.

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::catalog::{Catalog, SourceDefinition};
 use super::consumers::{Consumer, ConsumerChange, Consumers};
 use super::delivery::{Delivery, DeliveryChange};
+use super::stale_tables::EarlierReasons;
 use super::stored::{self, v4};
 
 pub const SINKS_MAX: usize = 32;
@@ -409,6 +410,23 @@ impl Cdc {
         match update.change {
             Some(change) => self.change_sink(consumers, name, change, update.keeps_lines, index),
             None => Ok(()),
+        }
+    }
+
+    /// Returns the reasons of stale tables that cluster version 5 cannot store, by sink.
+    pub(super) fn earlier_reasons(&self) -> BTreeMap<String, EarlierReasons> {
+        let all = self
+            .deliveries
+            .iter()
+            .map(|(name, delivery)| (name.clone(), delivery.stale.earlier_reasons()));
+        all.filter(|(_, reasons)| !reasons.is_empty()).collect()
+    }
+
+    pub(super) fn set_earlier_reasons(&mut self, mut all: BTreeMap<String, EarlierReasons>) {
+        for (name, delivery) in &mut self.deliveries {
+            delivery
+                .stale
+                .set_earlier_reasons(&all.remove(name).unwrap_or_default());
         }
     }
 

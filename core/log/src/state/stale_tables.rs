@@ -34,7 +34,17 @@ pub struct Mark {
     pub serial: u64,
     /// Whether an operator has asked for a repair that has not started.
     pub is_repair_requested: bool,
+    /// The other reasons that have not been repaired. Cluster version 6 stores them separately.
+    #[serde(skip)]
+    earlier: Reasons,
 }
+
+/// A set of reasons.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Reasons(u32);
+
+/// The stored form of the earlier reasons.
+pub(super) type EarlierReasons = BTreeMap<TableSet, Vec<StaleReason>>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Read {
@@ -65,6 +75,30 @@ impl StaleTables {
             .max_by_key(|mark| mark.serial)
     }
 
+    /// Describes these tables with the reasons of all marks that apply to them, unless they are live.
+    pub fn describe(&self, tables: &TableSet) -> Option<SinkTable> {
+        let mut mark = *self.mark_of(tables)?;
+        for (_, other) in self.marks().filter(|(marked, _)| marked.contains(tables)) {
+            mark.add_reasons(other);
+        }
+        Some(mark.describe(tables))
+    }
+
+    pub(super) fn earlier_reasons(&self) -> EarlierReasons {
+        let marks = self
+            .marks()
+            .filter(|(_, mark)| mark.earlier != Reasons::default());
+        marks
+            .map(|(tables, mark)| (tables.clone(), mark.earlier.iter().collect()))
+            .collect()
+    }
+
+    pub(super) fn set_earlier_reasons(&mut self, all: &EarlierReasons) {
+        for (tables, mark) in &mut self.marks {
+            mark.earlier = Reasons::of(all.get(tables).into_iter().flatten().copied());
+        }
+    }
+
     pub fn read_of(&self, tables: &TableSet) -> Option<Read> {
         self.reads.get(tables).copied()
     }
@@ -85,6 +119,7 @@ impl StaleTables {
                 leaves_rows,
                 serial,
                 is_repair_requested: false,
+                earlier: Reasons::default(),
             },
         );
         self.limit_size();
@@ -109,6 +144,7 @@ impl StaleTables {
                 return true;
             }
             mark.reason = StaleReason::LeftoverRows;
+            mark.earlier = Reasons::default();
             mark.leaves_rows && sweep == Sweep::Nothing && !injected(Bug::LeftoverRowsRepaired)
         });
     }
@@ -148,9 +184,12 @@ impl StaleTables {
         let mark = self.marks.entry(tables).or_insert(new);
         let leaves_rows = mark.leaves_rows || new.leaves_rows;
         let is_repair_requested = mark.is_repair_requested || new.is_repair_requested;
-        if new.serial > mark.serial {
-            *mark = new;
-        }
+        let other = if new.serial > mark.serial {
+            std::mem::replace(mark, new)
+        } else {
+            new
+        };
+        mark.add_reasons(&other);
         mark.leaves_rows = leaves_rows;
         mark.is_repair_requested = is_repair_requested;
     }
@@ -191,13 +230,38 @@ impl StaleTables {
     }
 }
 
+impl Reasons {
+    fn of(reasons: impl Iterator<Item = StaleReason>) -> Reasons {
+        let known = reasons.filter(|reason| *reason != StaleReason::Unknown);
+        Reasons(known.fold(0, |bits, reason| bits | 1 << reason as u32))
+    }
+
+    fn iter(self) -> impl Iterator<Item = StaleReason> {
+        let all = StaleReason::ALL.iter().copied();
+        all.filter(move |reason| self.0 & 1 << *reason as u32 != 0)
+    }
+}
+
 impl Mark {
+    /// Returns all reasons that have not been repaired, the latest first.
+    pub fn reasons(&self) -> impl Iterator<Item = StaleReason> + use<> {
+        [self.reason].into_iter().chain(self.earlier.iter())
+    }
+
+    fn add_reasons(&mut self, other: &Mark) {
+        let all = self.earlier.iter().chain(other.reasons());
+        self.earlier = Reasons::of(all.filter(|reason| *reason != self.reason));
+    }
+
     pub fn describe(&self, tables: &TableSet) -> SinkTable {
         SinkTable {
             table: tables.to_string(),
             state: TableState::Stale,
             reason: Some(self.reason),
-            text: Some(self.reason.text().to_owned()),
+            reasons: self.reasons().collect(),
+            text: Some(
+                Vec::from_iter(self.reasons().map(StaleReason::text)).join(", and earlier "),
+            ),
             scn: Some(self.scn.0),
         }
     }
@@ -246,6 +310,36 @@ mod tests {
             all.map(|tables| reason(&stale, &tables)),
             [Some(StaleReason::LeftoverRows), None]
         );
+    }
+
+    #[test]
+    fn later_reason_does_not_hide_an_earlier_one() {
+        let mut stale = StaleTables::default();
+        stale.mark(TableSet::All, StaleReason::Statement, Scn(1));
+        for reason in [
+            StaleReason::Cascade,
+            StaleReason::Truncated,
+            StaleReason::Cascade,
+        ] {
+            stale.mark(table("a", "t"), reason, Scn(2));
+        }
+        let reasons = stale
+            .describe(&table("a", "t"))
+            .expect("it is stale")
+            .reasons;
+        assert_eq!(
+            reasons,
+            [
+                StaleReason::Cascade,
+                StaleReason::Truncated,
+                StaleReason::Statement
+            ]
+        );
+
+        let bytes = postcard::to_stdvec(&stale).expect("encoded");
+        let mut stored: StaleTables = postcard::from_bytes(&bytes).expect("decoded");
+        stored.set_earlier_reasons(&stale.earlier_reasons());
+        assert_eq!(stored, stale);
     }
 
     #[test]

@@ -16,6 +16,7 @@ use crate::state::base::Base;
 use crate::state::catalog;
 use crate::state::failover_state::{FailoverChange, PolicyUpdate, Server};
 use crate::state::safeguards::{Quarantine, SafeguardChange, Safeguards};
+use crate::state::stale_tables::EarlierReasons;
 
 /// A variant's position is its tag, so new ones go at the end. An unknown tag is an error, because a node
 /// that skipped a field would have a different state than the others.
@@ -30,6 +31,7 @@ enum Field {
     Unchecked(BTreeSet<Server>),
     DifferingTables(BTreeMap<Server, BTreeSet<String>>),
     HeldBack(BTreeSet<Server>),
+    EarlierReasons(BTreeMap<String, EarlierReasons>),
 }
 
 /// What a state and its base have in addition to version 2.
@@ -74,7 +76,8 @@ impl Field {
             | Field::MissingTables(_)
             | Field::Unchecked(_)
             | Field::DifferingTables(_)
-            | Field::HeldBack(_) => Version::SIXTH,
+            | Field::HeldBack(_)
+            | Field::EarlierReasons(_) => Version::SIXTH,
         }
     }
 
@@ -90,6 +93,7 @@ impl Field {
             differing_tables,
             held_back,
         } = applied.catalog.safeguards.clone();
+        let reasons = applied.catalog.cdc.earlier_reasons();
         let fields = [
             (expected_voters > 0).then_some(Field::ExpectedVoters(expected_voters)),
             (!maintenance.is_empty()).then_some(Field::Maintenance(maintenance)),
@@ -100,6 +104,7 @@ impl Field {
             (!unchecked.is_empty()).then_some(Field::Unchecked(unchecked)),
             (!differing_tables.is_empty()).then_some(Field::DifferingTables(differing_tables)),
             (!held_back.is_empty()).then_some(Field::HeldBack(held_back)),
+            (!reasons.is_empty()).then_some(Field::EarlierReasons(reasons)),
         ];
         let fields: Vec<Field> = fields.into_iter().flatten().collect();
         assert!(
@@ -123,6 +128,7 @@ impl Field {
             Field::Unchecked(servers) => safeguards.unchecked = servers,
             Field::DifferingTables(servers) => safeguards.differing_tables = servers,
             Field::HeldBack(servers) => safeguards.held_back = servers,
+            Field::EarlierReasons(reasons) => applied.catalog.cdc.set_earlier_reasons(reasons),
         }
     }
 }
