@@ -75,6 +75,7 @@ pub struct SinkSettings {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub skip_shadow_tables: Option<bool>,
     /// What to do when a table becomes stale: `alert` (the default), `resnapshot` or `ignore`.
+    /// Rules for tables and reasons may follow, as in `alert,shop.log=ignore,shop.*:cascade=resnapshot`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub on_stale: Option<String>,
     /// The shortest pause between two automatic snapshots of a table; defaults to `1m`.

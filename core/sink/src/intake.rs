@@ -121,7 +121,12 @@ impl Intake {
                     Fingerprint::of(&scn)
                 };
                 if !stored.skipped.contains(&obstacle)
-                    && self.config.policy.on_stale != OnStale::Resnapshot
+                    && self
+                        .config
+                        .policy
+                        .on_stale
+                        .action(&tables, StaleReason::Skipped)
+                        != OnStale::Resnapshot
                 {
                     let text = format!("transaction {scn}: {text}. {}", self.config.skip_advice());
                     return Err(End::Failed {
@@ -288,6 +293,9 @@ impl Intake {
     }
 
     fn mark(&mut self, tables: TableSet, reason: StaleReason, scn: Scn, outbox: &mut Outbox) {
+        if self.config.policy.on_stale.omits(&tables, reason) {
+            return;
+        }
         self.last_mark = Some((tables.clone(), reason));
         outbox.push_advance(self.advance(vec![DeliveryChange::Stale {
             tables,

@@ -12,6 +12,8 @@ use serde_json::{Value, json};
 
 use crate::TopicRole;
 
+use crate::StaleRules;
+
 /// A dead letter includes a value up to this length.
 const DEAD_VALUE_BYTES_MAX: usize = 16 << 10;
 /// An error shows this much of a key.
@@ -112,14 +114,14 @@ impl Record {
     }
 
     /// Returns the consequence of not delivering it.
-    pub(crate) fn loss(&self) -> Option<DeliveryChange> {
+    pub(crate) fn loss(&self, rules: &StaleRules) -> Option<DeliveryChange> {
         let reason = match self.kind {
             RecordKind::Notice | RecordKind::Marker => return None,
             RecordKind::Read | RecordKind::Upsert => StaleReason::Rejected,
             RecordKind::Delete => StaleReason::Skipped,
         };
         let tables = TableSet::Table(Name::clone(&self.route.table));
-        Some(DeliveryChange::Stale {
+        (!rules.omits(&tables, reason)).then_some(DeliveryChange::Stale {
             tables,
             reason,
             scn: self.scn,

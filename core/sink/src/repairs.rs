@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use kingbus_api::sink_tables::{StaleReason, TableSet};
 use kingbus_api::stream_position::Job;
-use kingbus_log::state::stale_tables::StaleTables;
+use kingbus_log::state::stale_tables::{Mark, StaleTables};
 use kingbus_schema::Selection;
 use kingbus_schema::filter::pattern_of;
 
@@ -64,7 +64,7 @@ impl Repairs {
         for (tables, mark) in stale.marks().filter(|(tables, _)| !is_queued(tables)) {
             let is_cooling_down = self.cooldowns.keys().any(|read| read.contains(tables));
             let is_wanted =
-                mark.is_repair_requested || !is_cooling_down && is_automatic(mark.reason, policy);
+                mark.is_repair_requested || !is_cooling_down && is_automatic(tables, mark, policy);
             if is_wanted && !due.iter().any(|(group, _)| group.contains(tables)) {
                 due.push((tables, mark.is_repair_requested));
             }
@@ -84,10 +84,10 @@ impl Repairs {
     }
 }
 
-fn is_automatic(reason: StaleReason, policy: &Policy) -> bool {
-    match reason {
-        _ if policy.on_stale != OnStale::Resnapshot => false,
-
+fn is_automatic(tables: &TableSet, mark: &Mark, policy: &Policy) -> bool {
+    let is_wanted = |reason| policy.on_stale.action(tables, reason) == OnStale::Resnapshot;
+    match mark.reason {
+        _ if !mark.reasons().any(is_wanted) => false,
         // The same row would make it stale again.
         StaleReason::Rejected | StaleReason::InexactValue => false,
         StaleReason::LeftoverRows | StaleReason::Repeated => policy.has_markers,
@@ -105,10 +105,8 @@ fn table_that_is_always_stale_is_read_at_most_half_of_the_time() {
         reason: StaleReason::Cascade,
         scn: Default::default(),
     });
-    let policy = Policy {
-        on_stale: OnStale::Resnapshot,
-        ..Policy::new(&Default::default()).expect("the defaults")
-    };
+    let settings = serde_json::from_str(r#"{"on_stale":"resnapshot"}"#).expect("settings");
+    let policy = Policy::new(&settings).expect("valid");
     for (read_s, expected) in [(10, [1, 71, 141]), (100, [1, 201, 401])] {
         let mut repairs = Repairs::default();
         let mut starts_s = Vec::new();

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kingbus_api::schema::KnownTable;
+use kingbus_api::sink_tables::{StaleReason, TableSet};
 use kingbus_cdc::routing::{Routing, TableInKey};
 use kingbus_rows::Format;
 use kingbus_schema::{History, Selection};
@@ -57,11 +58,19 @@ pub fn assess(config: &Config, evidence: &Evidence<'_>) -> Vec<String> {
         ));
     }
     warnings.extend(of_column_rules(config, evidence));
+    if config.policy.has_markers
+        && config.topics.is_some()
+        && config.stream.format == Format::Debezium
+    {
+        let text = "Markers are not Debezium records. A consumer that does not expect them, such as Flink, \
+                    fails at the first one or keeps the deleted rows. If you have one, set --markers=false.";
+        warnings.push(text.to_owned());
+    }
     let is_set = |setting: &Option<String>| setting.as_ref().is_some_and(|text| !text.is_empty());
     if is_set(&config.settings.mask_key) && !is_set(&config.settings.mask_columns) {
         warnings.push("There is a mask key, but nothing is masked. Set --mask-columns.".to_owned());
     }
-    if config.policy.on_stale == OnStale::Resnapshot {
+    if config.policy.on_stale.resnapshots_any() {
         if !evidence.has_query_server {
             let text =
                 "Stale tables cannot be read again until you run `kingbus query-server set`.";
@@ -77,11 +86,18 @@ pub fn assess(config: &Config, evidence: &Evidence<'_>) -> Vec<String> {
 }
 
 /// Returns the patterns that may be typos, for [`Evidence::unmatched`].
-pub fn unmatched_patterns(selection: &Selection, history: &History) -> Vec<String> {
+pub fn unmatched_patterns(
+    config: &Config,
+    selection: &Selection,
+    history: &History,
+) -> Vec<String> {
     let tables: Vec<_> = history.tables().map(|(name, _)| name.clone()).collect();
     let mut unmatched = selection.unmatched_exclusions(history, &Selection::default());
     unmatched.extend(selection.unmatched_wildcards(history));
-    unmatched.extend(selection.unmatched_inclusion(&tables));
+    let selections = [selection]
+        .into_iter()
+        .chain(config.policy.on_stale.selections());
+    unmatched.extend(selections.filter_map(|one| one.unmatched_inclusion(&tables)));
     unmatched
 }
 
@@ -162,12 +178,25 @@ fn of_source(evidence: &Evidence<'_>) -> Vec<String> {
 
 fn of_tables(config: &Config, tables: &[KnownTable]) -> Vec<String> {
     let mut warnings = Vec::new();
-    if let Some(names) = names(tables, |table| table.unlogged_cascades) {
-        let remedy = match config.policy.on_stale {
-            OnStale::Resnapshot => " until the next automatic snapshot",
-            OnStale::Alert | OnStale::Ignore => {
-                ". --on-stale resnapshot with --markers repairs that"
-            }
+    let on_cascade = |table: &KnownTable| {
+        let name = (table.database.clone(), table.table.clone());
+        config
+            .policy
+            .on_stale
+            .action(&TableSet::Table(name), StaleReason::Cascade)
+    };
+    for (action, remedy) in [
+        (OnStale::Resnapshot, " until the next automatic snapshot"),
+        (
+            OnStale::Alert,
+            ". If the destination has the same foreign keys, set --on-stale cascade=ignore. If it understands \
+             markers, --on-stale resnapshot with --markers repairs that",
+        ),
+    ] {
+        let Some(names) = names(tables, |table| {
+            table.unlogged_cascades && on_cascade(table) == action
+        }) else {
+            continue;
         };
         warnings.push(format!(
             "The source does not log foreign key cascades, so deleting a parent row or changing its key \

@@ -381,3 +381,20 @@ fn suspended_repair_also_covers_the_ddl_that_makes_its_table_readable() {
     ]);
     assert_eq!(stale(&node), [""; 0]);
 }
+
+#[test]
+fn on_stale_differs_by_table_and_reason() {
+    let rules = "d.own:cascade=ignore,d.small=resnapshot";
+    let mut node = Node::new(json!({ "url": "http://destination", "on_stale": rules }));
+    let mark = |table: &str, reason| Event::Stale {
+        scn: Scn(1),
+        tables: TableSet::Table(("d".to_owned(), table.to_owned())),
+        reason,
+    };
+    let cascades = ["big", "own", "small"].map(|table| mark(table, StaleReason::Cascade));
+    node.feed([&cascades[..], &[boundary(1)]].concat());
+    assert_eq!(stale(&node), ["d.big cascade", "d.small cascade"]);
+    assert_eq!(node.rereads, ["`d`.`small`"]);
+    node.feed(vec![mark("own", StaleReason::Truncated), boundary(2)]);
+    assert!(stale(&node).contains(&"d.own truncated".to_owned()));
+}

@@ -3,6 +3,7 @@
 mod keys;
 mod policy;
 mod producer;
+mod stale_rules;
 mod stream;
 mod topics;
 
@@ -20,8 +21,9 @@ use kingbus_schema::Name;
 use serde_json::{Map, Value, json};
 
 use self::keys::{Destination, Secrecy, keys_of};
-pub use self::policy::{Guarantee, OnReject, OnStale, Policy};
+pub use self::policy::{Guarantee, OnReject, Policy};
 pub use self::producer::{ProducerConfig, Properties, TopicRole};
+pub use self::stale_rules::{OnStale, StaleRules};
 use self::stream::stream_options;
 pub use self::topics::Topics;
 use self::topics::is_legal;
@@ -145,8 +147,13 @@ impl fmt::Debug for Config {
 
 /// Returns the cluster version from which every node can read these settings.
 pub fn required_version(settings: &SinkSettings) -> Version {
+    let has_rules = settings
+        .on_stale
+        .as_ref()
+        .is_some_and(|text| text.contains(['=', ',']));
     keys_of(settings)
         .map(|key| key.version)
+        .chain(has_rules.then_some(Version::SIXTH))
         .fold(Version::FOURTH, Version::max)
 }
 

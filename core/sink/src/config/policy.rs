@@ -6,6 +6,8 @@ use kingbus_api::input::{duration, named};
 use kingbus_api::sink_settings::SinkSettings;
 use kingbus_base::invalid::InvalidValue;
 
+use super::StaleRules;
+
 const TIMEOUT_MS: RangeInclusive<u64> = 100..=600_000;
 const RESNAPSHOT_INTERVAL_MS_MIN: u64 = 1_000;
 
@@ -13,7 +15,7 @@ const RESNAPSHOT_INTERVAL_MS_MIN: u64 = 1_000;
 pub struct Policy {
     pub guarantee: Guarantee,
     pub sends_ddl: bool,
-    pub on_stale: OnStale,
+    pub on_stale: StaleRules,
     pub resnapshot_interval_ms: u64,
     pub has_markers: bool,
     pub on_reject: OnReject,
@@ -29,14 +31,6 @@ pub enum Guarantee {
     /// At least once, in Kafka transactions if the broker allows them.
     Fenced,
     ExactlyOnce,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum OnStale {
-    Alert,
-    Resnapshot,
-    /// For a destination that keeps no copy.
-    Ignore,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,16 +57,11 @@ impl Policy {
                 "must be at least 1s",
             ));
         }
-        let on_stale = [
-            ("alert", OnStale::Alert),
-            ("resnapshot", OnStale::Resnapshot),
-            ("ignore", OnStale::Ignore),
-        ];
         let on_reject = [("stop", OnReject::Stop), ("skip", OnReject::Skip)];
         Ok(Policy {
             guarantee: guarantee(settings)?,
             sends_ddl: settings.ddl != Some(false),
-            on_stale: choice("on_stale", &settings.on_stale, &on_stale)?,
+            on_stale: StaleRules::parse(settings.on_stale.as_deref().unwrap_or("alert"))?,
             resnapshot_interval_ms,
             has_markers: settings.markers == Some(true),
             on_reject: choice("on_reject", &settings.on_reject, &on_reject)?,

@@ -16,7 +16,7 @@ use crate::lease::{Acknowledged, Lease};
 use crate::outbox::{Next, Outbox};
 use crate::reads::Reads;
 use crate::repairs::Repairs;
-use crate::{Config, OnReject, OnStale, Outcome, Record};
+use crate::{Config, OnReject, Outcome, Record};
 
 /// A sink that has nothing to send has recovered once it has run for this long.
 const IDLE_RECOVERY_MS: u64 = 2_000;
@@ -46,7 +46,7 @@ impl Pipeline {
         now_ms: u64,
     ) -> Pipeline {
         // The log's state machine cannot read the settings.
-        let ignores_stale = config.policy.on_stale == OnStale::Ignore;
+        let ignores_stale = config.policy.on_stale.ignores_all();
         if claimed.delivery.ignores_stale != ignores_stale {
             lease.add(DeliveryChange::IgnoreStale(ignores_stale));
         }
@@ -256,7 +256,7 @@ impl Pipeline {
                 });
             }
             Next::Rejected(record, cause) => {
-                let loss = record.loss();
+                let loss = record.loss(&self.config.policy.on_stale);
                 self.reject(record, &cause, stored, lease, activity)?;
                 if let Some(mark) = loss {
                     lease.add(mark);

@@ -12,7 +12,7 @@ use kingbus_log::state::cdc::{CdcChange, SinkChange, SinkDefinition, SinkUpdate}
 use kingbus_node::io::AdminInput;
 use kingbus_schema::History;
 use kingbus_sink::worker::Assignment;
-use kingbus_sink::{Config, OnStale, merge, requests};
+use kingbus_sink::{Config, merge, requests};
 use serde_json::{Value, json};
 
 use super::runner::checkpoint;
@@ -186,7 +186,7 @@ fn remedy(env: &mut Env<'_>, seen: &Seen<'_>) -> Option<CdcChange> {
     if !env.timeline.is_healed() || delivery.stale.marks().next().is_none() {
         return None;
     }
-    if !config.policy.has_markers || config.policy.on_stale != OnStale::Resnapshot {
+    if !config.policy.has_markers || !config.policy.on_stale.resnapshots_any() {
         // Safer settings would repair what these have done wrong, before any oracle has seen it.
         if stored.position.scn.number() < status.scn.number() || stored.jobs().next().is_some() {
             return None;

@@ -42,7 +42,7 @@ pub(crate) async fn describe(
     let history = port.tracker.current(&node).await.unwrap_or_default();
     let unmatched = history
         .as_ref()
-        .map(|history| risks::unmatched_patterns(&selection, history));
+        .map(|history| risks::unmatched_patterns(&config, &selection, history));
     let inherited = history
         .as_ref()
         .map(|history| risks::inherited_rules(&selection, history));

@@ -48,8 +48,9 @@ pub(crate) struct SettingsArgs {
     /// Leave out the shadow tables of pt-online-schema-change, gh-ost and LHM, and treat a cutover as its ALTER
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     skip_shadow_tables: Option<bool>,
-    /// When a table becomes stale: alert, resnapshot or ignore [default: alert]
-    #[arg(long, value_name = "ACTION")]
+    /// When a table becomes stale: alert, resnapshot or ignore, also by table and reason, as in
+    /// 'resnapshot,shop.orders:cascade=ignore' [default: alert]
+    #[arg(long, value_name = "RULES")]
     on_stale: Option<String>,
     /// Shortest pause between two automatic snapshots of a table [default: 1m]
     #[arg(long, value_name = "DURATION")]
