@@ -31,6 +31,11 @@ pub enum Failure {
         text: String,
         retry_after_ms: u64,
     },
+    /// A webhook has failed without saying why. One record may be the cause, or an outage.
+    Unexplained {
+        text: String,
+        retry_after_ms: u64,
+    },
     /// The destination will never accept some record of the batch.
     Rejected(String),
     /// Nothing can be sent from this record on until an operator acts. It is never skipped.
@@ -55,6 +60,11 @@ impl Failure {
             200..300 => None,
             300..400 => Some(Failure::transient(text + "; redirects are not followed")),
             400 | 413 | 422 => Some(Failure::Rejected(text)),
+            // This is how a web framework reports an unhandled exception.
+            500 => Some(Failure::Unexplained {
+                text,
+                retry_after_ms,
+            }),
             // Gateways also use 502 and 503 for a backend that took too long. 524 is Cloudflare's.
             408 | 502..=504 | 524 => Some(Failure::TimedOut {
                 text,

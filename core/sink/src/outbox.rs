@@ -23,6 +23,9 @@ const KAFKA_RECORD_BYTES: usize = 256;
 /// The estimated memory of a [`DeliveryChange`].
 const CHANGE_BYTES: usize = 256;
 const BACKOFF: Backoff = Backoff::new(250, 15_000);
+/// After this many failures in a row, a webhook's batch is split to find a record that always fails.
+const FAILURES_BEFORE_SPLIT: u32 = 3;
+const SPLIT_BACKOFF_MS_MAX: u64 = 500;
 const RETRY_AFTER_MS_MAX: u64 = 3_600_000;
 
 /// What follows a batch.
@@ -30,6 +33,8 @@ pub(crate) enum Next {
     Send,
     /// It is retried after a pause, because of this error.
     Retry(String),
+    /// The same, and it has only this record, which keeps failing.
+    RetrySuspect(Record, String),
     /// This record was rejected on its own, and has been removed from the outbox.
     Rejected(Record, String),
     Stop(String),
@@ -63,6 +68,10 @@ pub(crate) struct Outbox {
     last_boundary: u64,
     /// Batches ignore boundaries up to here, to isolate a rejected record.
     split_until: u64,
+    /// The records up to here were in a batch that kept failing.
+    suspects_until: u64,
+    /// The unexplained failures and timeouts since the last success.
+    failures: u32,
     batch_number: u64,
     /// The length of the batch that is in flight or will be repeated, or 0.
     batch_len: usize,
@@ -85,6 +94,8 @@ impl Outbox {
             keeps_transactions_whole: config.policy.guarantee == Guarantee::ExactlyOnce,
             last_boundary: 0,
             split_until: 0,
+            suspects_until: 0,
+            failures: 0,
             batch_number: 0,
             batch_len: 0,
             is_transaction: false,
@@ -194,6 +205,7 @@ impl Outbox {
             self.remove(len);
             self.size.succeeded(len, elapsed_ms);
             self.backoff_ms = 0;
+            self.failures = 0;
             return (len, Next::Send);
         };
         assert!(failed < len, "a record of the batch has failed");
@@ -208,6 +220,20 @@ impl Outbox {
                 self.retry(text, retry_after_ms, now_ms)
             }
             Failure::TimedOut {
+                text,
+                retry_after_ms,
+            }
+            | Failure::Unexplained {
+                text,
+                retry_after_ms,
+            } if !self.is_kafka && acknowledged == 0 => {
+                self.retry_suspects(len, text, retry_after_ms, now_ms)
+            }
+            Failure::TimedOut {
+                text,
+                retry_after_ms,
+            }
+            | Failure::Unexplained {
                 text,
                 retry_after_ms,
             }
@@ -246,6 +272,40 @@ impl Outbox {
             }
         };
         (acknowledged, next)
+    }
+
+    /// Removes the record of [`Next::RetrySuspect`].
+    pub(crate) fn skip_suspect(&mut self) {
+        assert_eq!(std::mem::take(&mut self.batch_len), 1);
+        self.remove(1);
+        self.failures = 0;
+        self.backoff_ms = 0;
+        self.retry_ms = 0;
+    }
+
+    /// Repeats a batch as it is, so that a short outage changes no request ID, and then halves it.
+    fn retry_suspects(
+        &mut self,
+        len: usize,
+        text: String,
+        retry_after_ms: u64,
+        now_ms: u64,
+    ) -> Next {
+        self.failures = self.failures.saturating_add(1);
+        let is_persistent = self.failures >= FAILURES_BEFORE_SPLIT;
+        let next = self.retry(text.clone(), retry_after_ms, now_ms);
+        if len > 1 && (is_persistent || self.records_done < self.suspects_until) {
+            self.suspects_until = self.records_done + len as u64;
+            self.size.isolate(len / 2);
+            // A smaller batch says nothing new about an outage, so its pause does not grow.
+            self.backoff_ms = self.backoff_ms.min(SPLIT_BACKOFF_MS_MAX);
+            return next;
+        }
+        self.batch_len = len;
+        if is_persistent {
+            return Next::RetrySuspect(self.records[0].clone(), text);
+        }
+        next
     }
 
     fn has_batch(&self) -> bool {

@@ -28,6 +28,8 @@ pub(crate) struct Node {
     pub worker: Worker,
     /// The destination rejects the records with this key.
     pub rejected_key: Option<&'static str>,
+    /// The status with which it does.
+    pub rejection: u16,
     pub delivered: Vec<Record>,
     /// The table patterns of its repairs.
     pub rereads: Vec<String>,
@@ -90,6 +92,7 @@ impl Node {
             log: Log::new(settings, None),
             worker: Worker::new("s", NodeId(1)),
             rejected_key: None,
+            rejection: 400,
             delivered: Vec::new(),
             rereads: Vec::new(),
             transactions: Vec::new(),
@@ -128,9 +131,10 @@ impl Node {
             let input = match output {
                 Output::Propose(proposal) => self.log.propose(*proposal),
                 Output::Open(_) => Input::Opened(Ok(self.log.config.clone())),
-                Output::Send(batch) if batch.records.iter().any(is_rejected) => {
-                    Input::Sent(Err((0, Failure::Rejected(String::new()))))
-                }
+                Output::Send(batch) if batch.records.iter().any(is_rejected) => Input::Sent(Err((
+                    0,
+                    Failure::of_status(self.rejection, "", 0).expect("an error"),
+                ))),
                 Output::Send(batch) => {
                     if batch.is_transaction {
                         let ids = Vec::from_iter(batch.records.iter().map(|record| &*record.id));

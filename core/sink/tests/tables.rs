@@ -398,3 +398,31 @@ fn on_stale_differs_by_table_and_reason() {
     node.feed(vec![mark("own", StaleReason::Truncated), boundary(2)]);
     assert!(stale(&node).contains(&"d.own truncated".to_owned()));
 }
+
+#[test]
+fn record_that_keeps_failing_is_isolated_and_skipped_only_by_an_operator() {
+    let mut node = Node::new(json!({ "url": "http://destination", "on_reject": "skip" }));
+    node.rejected_key = Some("bad");
+    node.rejection = 500;
+    let keys = ["a", "b", "c", "bad", "d"];
+    let events = (1..).zip(keys).flat_map(|(scn, key)| {
+        [
+            Event::Change(row(ChangeKind::Upsert, scn, key)),
+            boundary(scn),
+        ]
+    });
+    let delivered =
+        |node: &Node| Vec::from_iter(node.delivered.iter().map(|record| record.key.clone()));
+    node.feed(events.collect());
+    node.wait(60_000);
+    assert_eq!(delivered(&node), ["a", "b", "c"]);
+
+    let update = requests::skip(&node.log.stored()).expect("it is stuck");
+    node.log
+        .apply(CdcChange::UpdateSink("s".to_owned(), update))
+        .expect("applied");
+    node.wait(60_000);
+    assert_eq!(delivered(&node), ["a", "b", "c", "d"]);
+    assert_eq!(stale(&node), ["d.t rejected"]);
+    assert!(requests::skip(&node.log.stored()).is_err());
+}

@@ -33,6 +33,8 @@ pub(super) struct Pipeline {
     awaits_schema: bool,
     /// The serial number of the last stale mark that it has seen.
     last_mark: u64,
+    /// The fingerprint of the record that it keeps retrying.
+    suspect: Option<u64>,
     /// Takes effect once the records before it are acknowledged.
     end: Option<End>,
 }
@@ -61,6 +63,7 @@ impl Pipeline {
             has_advanced: false,
             awaits_schema: false,
             last_mark: 0,
+            suspect: None,
             end: None,
         }
     }
@@ -145,7 +148,7 @@ impl Pipeline {
         }
         if !self.has_advanced && lease.position().scn != self.opened_at {
             self.has_advanced = true;
-            if stored.delivery.obstacle.is_some() {
+            if stored.delivery.obstacle.is_some() && self.suspect.is_none() {
                 lease.add(DeliveryChange::SetObstacle(None));
             }
         }
@@ -247,7 +250,15 @@ impl Pipeline {
             self.producer.committed(lease);
         }
         match next {
-            Next::Send => activity.report.error = None,
+            Next::Send => {
+                activity.report.error = None;
+                if acknowledged > 0 && self.suspect.take().is_some() {
+                    lease.add(DeliveryChange::SetObstacle(None));
+                }
+            }
+            Next::RetrySuspect(record, error) => {
+                self.offer_skip(&record, &error, stored, lease, activity)
+            }
             Next::Retry(error) => activity.fail(&error),
             Next::Stop(text) => {
                 return Err(End::Failed {
@@ -289,6 +300,36 @@ impl Pipeline {
             );
             activity.outputs.push_back(Output::Reread(jobs));
         }
+    }
+
+    /// An outage looks the same, so only an operator can give up on a record that keeps failing.
+    fn offer_skip(
+        &mut self,
+        record: &Record,
+        error: &str,
+        stored: &Delivery,
+        lease: &mut Lease,
+        activity: &mut Activity,
+    ) {
+        let text = format!("{} keeps failing: {error}", record.describe());
+        let Some(obstacle) = record.fingerprint() else {
+            return activity.fail(&text);
+        };
+        if stored.skipped.contains(&obstacle) {
+            activity.warn(&format!("skips a record: {text}"));
+            self.outbox.skip_suspect();
+            if let Some(mark) = record.loss(&self.config.policy.on_stale) {
+                lease.add(mark);
+            }
+            return;
+        }
+        if self.suspect.replace(obstacle) != Some(obstacle) {
+            lease.add(DeliveryChange::SetObstacle(Some(obstacle)));
+        }
+        activity.fail(&format!(
+            "{text}. Check whether the destination accepts others. {}",
+            self.config.skip_advice()
+        ));
     }
 
     /// Skips a record, or replaces it with its dead letter. Fails if neither is allowed.
