@@ -30,7 +30,7 @@ impl Destination {
                 Kafka::new(config.clone(), sink_id).await?,
                 AvroEncoder::new(config).await?.map(Box::new),
             ),
-            None => Destination::Webhook(Box::new(Webhook::new(config, sequence).await?)),
+            None => Destination::Webhook(Box::new(Webhook::new(config, sink_id, sequence).await?)),
         })
     }
 

@@ -28,13 +28,19 @@ const DEFAULTS: [(&str, &str); 2] = [
 pub(super) struct Headers {
     fixed: Vec<(String, String)>,
     sink: String,
+    /// Tells it from sinks with the same name in other streams and clusters.
+    sink_id: u64,
     secret: String,
     sequence: u64,
     requests: u64,
 }
 
 impl Headers {
-    pub(super) fn new(config: &Config, sequence: u64) -> Result<Headers, InvalidValue> {
+    pub(super) fn new(
+        config: &Config,
+        sink_id: u64,
+        sequence: u64,
+    ) -> Result<Headers, InvalidValue> {
         let Config { name, settings, .. } = config;
         let secret = settings
             .secret
@@ -60,6 +66,7 @@ impl Headers {
         Ok(Headers {
             fixed,
             sink: name.clone(),
+            sink_id,
             secret,
             sequence,
             requests: 0,
@@ -70,6 +77,7 @@ impl Headers {
         self.requests += 1;
         let Headers {
             sink,
+            sink_id,
             secret,
             sequence,
             requests,
@@ -77,9 +85,13 @@ impl Headers {
         } = &*self;
         let signature = hex::encode(sign(secret.as_bytes(), &format!("{unix_s}."), body));
         // The specification forbids dots.
-        let id = format!("msg_{}_{sequence}_{batch}", sink.replace('.', "~"));
+        let id = format!(
+            "msg_{}_{sink_id:016x}_{sequence}_{batch}",
+            sink.replace('.', "~")
+        );
         let own = [
             ("kingbus-sink", sink.clone()),
+            ("kingbus-sink-id", format!("{sink_id:016x}")),
             ("kingbus-sequence", format!("{sequence:020}.{requests:020}")),
             ("kingbus-signature", format!("t={unix_s},v1={signature}")),
             (
@@ -169,4 +181,17 @@ fn malformed_or_reserved_header_is_refused_without_its_value() {
         let error = parse(text, 1).expect_err(text).to_string();
         assert!(!error.contains("s3cret"), "{error}");
     }
+}
+
+#[test]
+fn sinks_with_one_name_have_different_request_ids() {
+    let settings = serde_json::from_str(r#"{"url":"http://h/","secret":"s"}"#).expect("settings");
+    let config = Config::new("out", settings).expect("valid");
+    let [one, other] = [1, 2].map(|sink_id| {
+        let all = Headers::new(&config, sink_id, 7)
+            .expect("valid")
+            .next(1, b"", 0);
+        all.into_iter().find(|(name, _)| name == "webhook-id")
+    });
+    assert_ne!(one, other);
 }

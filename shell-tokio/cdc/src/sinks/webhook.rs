@@ -29,7 +29,11 @@ pub(super) struct Webhook {
 }
 
 impl Webhook {
-    pub(super) async fn new(config: &Config, sequence: u64) -> Result<Webhook, InvalidValue> {
+    pub(super) async fn new(
+        config: &Config,
+        sink_id: u64,
+        sequence: u64,
+    ) -> Result<Webhook, InvalidValue> {
         let settings = &config.settings;
         let url = settings
             .url
@@ -52,7 +56,7 @@ impl Webhook {
         let client = WebhookClient::new(url, options).await;
         Ok(Webhook {
             client: client.map_err(InvalidValue::new)?,
-            headers: Headers::new(config, sequence)?,
+            headers: Headers::new(config, sink_id, sequence)?,
             redaction,
         })
     }
