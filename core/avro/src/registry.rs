@@ -39,14 +39,11 @@ impl Registration {
 }
 
 impl Response {
-    /// `secrets` are hidden, since an error page can quote the request.
-    pub fn new(status: u16, body: &[u8], secrets: &[String]) -> Response {
+    /// `redact` hides secrets, since an error page can quote the request.
+    pub fn new(status: u16, body: &[u8], redact: impl Fn(&str) -> String) -> Response {
         let json: Value = serde_json::from_slice(body).unwrap_or_default();
         let text = String::from_utf8_lossy(body);
-        let mut message = json["message"].as_str().unwrap_or(&text).to_owned();
-        for secret in secrets {
-            message = message.replace(secret, "(hidden)");
-        }
+        let message = redact(json["message"].as_str().unwrap_or(&text));
         // Backticks mark the commands that an alert recommends.
         let message = message
             .split_whitespace()

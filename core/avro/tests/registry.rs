@@ -4,7 +4,9 @@ use kingbus_avro::registry::Response;
 use kingbus_sink::Failure;
 
 fn response(status: u16, body: &str) -> Response {
-    Response::new(status, body.as_bytes(), &["pass\"word".into()])
+    Response::new(status, body.as_bytes(), |text| {
+        text.replace("pass\"word", "(hidden)")
+    })
 }
 
 #[test]

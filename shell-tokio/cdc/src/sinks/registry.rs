@@ -16,6 +16,7 @@ use reqwest::Url;
 use tokio::task::coop::consume_budget;
 use tracing::warn;
 
+use super::redaction::Redaction;
 use super::webhook::{client_identity, parse_ca};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -23,8 +24,6 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 /// The response to a lookup repeats the schema, so it may be this much longer than twice the request.
 const EXTRA_BODY_BYTES_MAX: usize = 1 << 20;
 const CONTENT_TYPE: &str = "application/vnd.schemaregistry.v1+json";
-/// Hiding a shorter password would garble the registry's messages.
-const SECRET_BYTES_MIN: usize = 4;
 
 pub(super) struct AvroEncoder {
     sink: String,
@@ -138,7 +137,7 @@ impl AvroEncoder {
 struct Registry {
     client: WebhookClient,
     authorization: Option<String>,
-    secrets: Vec<String>,
+    redaction: Redaction,
 }
 
 impl Registry {
@@ -174,13 +173,9 @@ impl Registry {
             },
         };
         let client = WebhookClient::new(url, options).await;
-        let secrets = credentials.iter().chain(&settings.registry_password);
         Ok(Registry {
             client: client.map_err(|error| InvalidValue::of("schema_registry", error))?,
-            secrets: secrets
-                .filter(|secret| secret.len() >= SECRET_BYTES_MIN)
-                .cloned()
-                .collect(),
+            redaction: Redaction::new(settings),
             authorization: credentials.map(|credentials| format!("Basic {credentials}")),
         })
     }
@@ -213,11 +208,9 @@ impl Registry {
                 Err(error) => return Err(no_response(error.into())),
             }
         }
-        Ok(Response::new(
-            response.status().as_u16(),
-            &body,
-            &self.secrets,
-        ))
+        Ok(Response::new(response.status().as_u16(), &body, |text| {
+            self.redaction.apply(text)
+        }))
     }
 }
 

@@ -52,7 +52,7 @@ impl Webhook {
             ca: parse_ca("ssl_ca", settings.ssl_ca.as_deref())?,
             identity: client_identity(settings)?,
         };
-        let redaction = Redaction::new(&url, settings.headers.as_deref().unwrap_or_default());
+        let redaction = Redaction::new(settings);
         let client = WebhookClient::new(url, options).await;
         Ok(Webhook {
             client: client.map_err(InvalidValue::new)?,

@@ -16,6 +16,7 @@ use tokio::runtime::Handle;
 
 use super::client::{REQUEST_TIMEOUT, lock};
 use super::error::Error;
+use crate::sinks::redaction::Redaction;
 
 const BODY_BYTES_MAX: usize = 64 << 10;
 /// For an endpoint that does not say when its token expires.
@@ -41,6 +42,7 @@ struct Endpoint {
     clients: Vec<WebhookClient>,
     authorization: String,
     body: String,
+    redaction: Redaction,
 }
 
 impl TokenSource {
@@ -93,6 +95,7 @@ impl TokenSource {
             // Not URL-encoded, as in Kafka's own clients.
             authorization: format!("Basic {}", STANDARD.encode(format!("{user}:{password}"))),
             body: serde_urlencoded::to_string(form).expect("pairs of strings"),
+            redaction: Redaction::new(settings),
         };
         Ok(Some(TokenSource {
             endpoint: Arc::new(endpoint),
@@ -161,7 +164,8 @@ impl Endpoint {
             {
                 body.extend_from_slice(&chunk);
             }
-            return parse(response.status().as_u16(), &body, os::unix_time());
+            let token = parse(response.status().as_u16(), &body, os::unix_time());
+            return token.map_err(|reason| self.redaction.apply(&reason));
         }
         Err(failure)
     }
