@@ -135,7 +135,10 @@ pub struct SinkSettings {
     /// The URL of the schema registry for the `avro` format.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub schema_registry: Option<String>,
-    /// The user name for that registry.
+    /// How Avro fields and subjects are named: `standard` for a new sink, or `legacy` as in version 1.1.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub avro_names: Option<String>,
+    /// The user name for the registry.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub registry_user: Option<String>,
     /// Its password. Never shown.

@@ -5,7 +5,7 @@ use std::ops::Bound;
 
 use kingbus_base::fingerprint::Fingerprint;
 use kingbus_cdc::routing::Routing;
-use kingbus_sink::{Config, Partition, Record, RecordKind};
+use kingbus_sink::{AvroNames, Config, Partition, Record, RecordKind};
 use serde::de::IgnoredAny;
 use serde_json::{Deserializer, Value, json};
 
@@ -35,13 +35,15 @@ pub enum Converted {
     Message(Vec<u8>),
     /// A missing key, a tombstone or a dead letter.
     Unchanged,
-    /// Pass the schema's ID to [`Converter::set_id`], and convert again.
+    /// Pass the schema's ID to [`Converter::set_id`], and convert again. That may need another.
     NeedsId(Registration),
 }
 
 #[derive(Debug)]
 pub struct Converter {
     routing: Option<Routing>,
+    names: AvroNames,
+    has_markers: bool,
     /// By the start of their messages, up to the payload. No key is a prefix of another.
     schemas: BTreeMap<Vec<u8>, Parsed>,
     schema_bytes: usize,
@@ -60,6 +62,8 @@ impl Converter {
     pub fn new(config: &Config) -> Converter {
         Converter {
             routing: config.stream.routing.clone(),
+            names: config.avro_names,
+            has_markers: config.policy.has_markers,
             schemas: BTreeMap::new(),
             schema_bytes: 0,
             ids: BTreeMap::new(),
@@ -87,14 +91,18 @@ impl Converter {
             }
         };
 
-        let subject = self.subject(record, part);
-        let Some(id) = self
-            .ids
-            .get(&(Fingerprint::of(&subject), parsed.fingerprint))
-        else {
-            let schema = schema::translate(&parsed.connect)?;
-            return Ok(Converted::NeedsId(Registration { subject, schema }));
-        };
+        let mut first_id = None;
+        for subject in self.subjects(record, part, &parsed.connect) {
+            let Some(id) = self
+                .ids
+                .get(&(Fingerprint::of(&subject), parsed.fingerprint))
+            else {
+                let schema = schema::translate(&parsed.connect, self.names)?;
+                return Ok(Converted::NeedsId(Registration { subject, schema }));
+            };
+            first_id.get_or_insert(id);
+        }
+        let id = first_id.expect("there is a subject");
 
         let payload = str::from_utf8(rest)
             .ok()
@@ -115,15 +123,37 @@ impl Converter {
             .insert((Fingerprint::of(subject), Fingerprint::of(schema)), id);
     }
 
-    /// Follows Confluent's `TopicNameStrategy`, unless that would make unrelated schemas versions of each
-    /// other.
-    fn subject(&self, record: &Record, part: Part) -> String {
+    /// Follows Confluent's `TopicNameStrategy`. A marker cannot be a version of a table's schema, so a topic
+    /// with markers also follows `TopicRecordNameStrategy`.
+    fn subjects(
+        &self,
+        record: &Record,
+        part: Part,
+        schema: &ConnectSchema,
+    ) -> impl Iterator<Item = String> + use<> {
         let topic = &record.route.topic;
-        let (database, table) = &*record.route.table;
+        let by_record = || {
+            format!(
+                "{topic}-{}",
+                names::full_name(schema.name.as_deref().unwrap_or_default())
+            )
+        };
         let part = match part {
             Part::Key => "key",
             Part::Value => "value",
         };
+        let (first, second) = match self.names {
+            AvroNames::Legacy => (self.legacy_subject(record, part), None),
+            AvroNames::Standard if record.kind == RecordKind::Marker => (by_record(), None),
+            AvroNames::Standard => (format!("{topic}-{part}"), self.has_markers.then(by_record)),
+        };
+        [first].into_iter().chain(second)
+    }
+
+    /// It keeps unrelated schemas apart, but under names that no strategy of Confluent's has.
+    fn legacy_subject(&self, record: &Record, part: &str) -> String {
+        let topic = &record.route.topic;
+        let (database, table) = &*record.route.table;
         let shares_topic = self.routing.as_ref().is_some_and(|routing| {
             routing.merges_tables() || routing.key_names_table(database, table)
         });
@@ -154,7 +184,7 @@ impl Converter {
         }
         let connect = ConnectSchema::parse(json)?;
         let parsed = Parsed {
-            fingerprint: Fingerprint::of(&schema::translate(&connect)?),
+            fingerprint: Fingerprint::of(&schema::translate(&connect, self.names)?),
             connect,
         };
         if self.schema_bytes >= SCHEMA_BYTES_MAX {

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use kingbus_sink::AvroNames;
+
 /// Adjusts each part of a dotted name.
 pub(crate) fn full_name(name: &str) -> String {
     name.split('.').map(adjust).collect::<Vec<_>>().join(".")
@@ -10,9 +12,14 @@ pub(crate) fn full_name(name: &str) -> String {
 /// Returns distinct names for the fields of a record. A valid name never changes.
 ///
 /// Debezium fails if two columns get the same name. Here, their characters are escaped instead. Numbering
-/// them would give one column's name to another after a `DROP COLUMN`.
-pub(crate) fn field_names(originals: &[&str]) -> Vec<String> {
-    let adjusted: Vec<_> = originals.iter().map(|name| adjust(name)).collect();
+/// them would give one column's name to another after a `DROP COLUMN`. So would replacing the letters of other
+/// scripts, which standard names therefore always escape.
+pub(crate) fn field_names(originals: &[&str], style: AvroNames) -> Vec<String> {
+    let first_choice = |name: &&str| match style {
+        AvroNames::Standard if !name.is_ascii() => adjust(&escape(name)),
+        AvroNames::Standard | AvroNames::Legacy => adjust(name),
+    };
+    let adjusted: Vec<_> = originals.iter().map(first_choice).collect();
     let mut taken = BTreeSet::new();
     let mut colliding = BTreeSet::new();
     for name in &adjusted {

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use kingbus_sink::AvroNames;
 use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
 
@@ -18,16 +19,21 @@ const UNNAMED_RECORD: &str = "io.confluent.connect.avro.ConnectDefault";
 type Json = Box<RawValue>;
 
 /// Returns the Avro schema that a sink registers for a Kafka Connect schema in JSON.
-pub fn avro_schema(connect: &[u8]) -> Result<String, Error> {
-    translate(&ConnectSchema::parse(connect)?)
+pub fn avro_schema(connect: &[u8], names: AvroNames) -> Result<String, Error> {
+    translate(&ConnectSchema::parse(connect)?, names)
 }
 
-pub(crate) fn translate(schema: &ConnectSchema) -> Result<String, Error> {
-    Ok(Translator::default().required(schema, "")?.to_string())
+pub(crate) fn translate(schema: &ConnectSchema, names: AvroNames) -> Result<String, Error> {
+    let mut translator = Translator {
+        names,
+        ..Translator::default()
+    };
+    Ok(translator.required(schema, "")?.to_string())
 }
 
 #[derive(Default)]
 struct Translator {
+    names: AvroNames,
     /// Avro defines a record once, and then refers to it by name.
     defined: BTreeSet<String>,
     unnamed_records: u32,
@@ -105,7 +111,11 @@ impl Translator {
 
         let originals: Vec<_> = schema.fields.iter().map(|field| &*field.field).collect();
         let mut fields = Vec::new();
-        for (field, name) in schema.fields.iter().zip(names::field_names(&originals)) {
+        for (field, name) in schema
+            .fields
+            .iter()
+            .zip(names::field_names(&originals, self.names))
+        {
             let mut object = Object::default();
             object.put("name", name);
             object.put("type", self.nullable(field, namespace)?);

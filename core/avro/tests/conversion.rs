@@ -7,7 +7,7 @@ use apache_avro::reader::datum::GenericDatumReader;
 use kingbus_avro::registry::Registration;
 use kingbus_avro::{Converted, Converter, Error, Part, avro_schema};
 use kingbus_binlog::scn::Scn;
-use kingbus_sink::{Config, Partition, Record, RecordKind, Route};
+use kingbus_sink::{AvroNames, Config, Partition, Record, RecordKind, Route};
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
@@ -19,7 +19,11 @@ struct Sink {
 
 impl Sink {
     fn new(topic: Option<&str>) -> Sink {
-        let settings = serde_json::from_value(json!({ "kafka": "broker:1", "topic": topic }));
+        Sink::with(json!({ "kafka": "broker:1", "topic": topic }))
+    }
+
+    fn with(settings: serde_json::Value) -> Sink {
+        let settings = serde_json::from_value(settings);
         let config = Config::new("s", settings.expect("settings")).expect("valid");
         Sink {
             converter: Converter::new(&config),
@@ -28,7 +32,7 @@ impl Sink {
     }
 
     fn round_trip(&mut self, record: &Record) -> Result<Value, Error> {
-        if let Converted::NeedsId(new) = self.converter.convert(record, Part::Value)? {
+        while let Converted::NeedsId(new) = self.converter.convert(record, Part::Value)? {
             self.converter.set_id(&new, self.registered.len() as u32);
             self.registered.push(new);
         }
@@ -107,7 +111,7 @@ fn schema_has_the_attributes_of_confluents_converter_in_its_order() {
         ],"connect.name":"s.d.t.Value"}],"default":null},
         {"name":"after","type":["null","Value"],"default":null}
     ],"connect.version":2,"connect.name":"s.d.t.Envelope"}"#;
-    let schema = avro_schema(connect.as_bytes()).expect("valid");
+    let schema = avro_schema(connect.as_bytes(), AvroNames::Legacy).expect("valid");
     assert_eq!(schema, expected.replace([' ', '\n'], ""));
 }
 
@@ -172,6 +176,26 @@ fn tables_in_one_topic_have_their_own_subjects() {
     sink.round_trip(&row(json!([]), json!({})))
         .expect("converted");
     assert_eq!(sink.registered[0].subject, "topic-d.a_u002fb-value");
+}
+
+#[test]
+fn standard_names_are_those_of_confluents_strategies_and_belong_to_one_column() {
+    let settings =
+        json!({ "kafka": "b:1", "topic": "all", "avro_names": "standard", "markers": true });
+    let mut sink = Sink::with(settings);
+    let fields = json!([{ "field": "姓名", "type": "int32" }]);
+    sink.round_trip(&row(fields, json!({ "姓名": 1 })))
+        .expect("converted");
+    let [by_topic, by_record] = &sink.registered[..] else {
+        panic!("{:?}", sink.registered);
+    };
+    let schema = Schema::parse_str(&by_topic.schema).expect("valid");
+    assert_eq!(by_topic.subject, "topic-value");
+    assert_eq!(
+        by_record.subject,
+        format!("topic-{}", schema.name().expect("a record"))
+    );
+    assert!(by_topic.schema.contains("_u59d3_u540d"));
 }
 
 #[test]

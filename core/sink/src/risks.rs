@@ -8,7 +8,7 @@ use kingbus_cdc::routing::{Routing, TableInKey};
 use kingbus_rows::Format;
 use kingbus_schema::{History, Selection};
 
-use crate::{Config, OnStale};
+use crate::{AvroNames, Config, OnStale};
 
 /// A warning names this many tables.
 const NAMED_MAX: usize = 5;
@@ -51,6 +51,7 @@ pub fn assess(config: &Config, evidence: &Evidence<'_>) -> Vec<String> {
         warnings.extend(shared_keys(config, routing, tables));
         warnings.extend(colliding_topics(routing, tables));
         warnings.extend(reused_topics(config, routing, tables));
+        warnings.extend(legacy_avro_names(config, routing, tables));
     }
     for name in evidence.unmatched.iter().take(NAMED_MAX) {
         warnings.push(format!(
@@ -273,6 +274,28 @@ fn reused_topics(config: &Config, routing: &Routing, tables: &[KnownTable]) -> O
             "{option} is also the topic of {names}. Give it a topic of its own."
         ))
     })
+}
+
+fn legacy_avro_names(config: &Config, routing: &Routing, tables: &[KnownTable]) -> Option<String> {
+    if !config.is_avro() || config.avro_names != AvroNames::Legacy {
+        return None;
+    }
+    let has_own_subject =
+        |table: &KnownTable| routing.key_names_table(&table.database, &table.table);
+    let problem = if config.policy.has_markers
+        || routing.merges_tables()
+        || tables.iter().any(has_own_subject)
+    {
+        "Kafka Connect cannot find the subjects of a shared topic, or of markers".to_owned()
+    } else {
+        let names = names(tables, |table| {
+            table.columns.iter().any(|name| !name.is_ascii())
+        })?;
+        format!("In {names}, the Avro field name of a column can pass to another one")
+    };
+    Some(format!(
+        "{problem}. Set --avro-names standard, which makes all tables stale."
+    ))
 }
 
 fn colliding_topics(routing: &Routing, tables: &[KnownTable]) -> Option<String> {

@@ -144,8 +144,8 @@ fn assert_tables_and_markers_share_a_topic(stage: &Stage, registry: &FakeRegistr
         "snapshot-start"
     );
     let subjects = registry.subjects();
-    for part in ["d.a", "d._u00e4", "kingbus.Marker"] {
-        let subject = format!("{topic}-{part}-value");
+    for part in ["value", &format!("{topic}.Envelope"), "kingbus.Marker"] {
+        let subject = format!("{topic}-{part}");
         assert!(subjects.contains(&subject), "{subject}: {subjects:?}");
     }
     // A snapshot must give a row the same key as the binlog does, including the schema's ID.

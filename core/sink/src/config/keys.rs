@@ -95,5 +95,6 @@ keys! {
     registry_user: Kafka, FIFTH, Public;
     registry_password: Kafka, FIFTH, Secret;
     registry_ca: Kafka, FIFTH, Public;
+    avro_names: Kafka, SIXTH, Public;
     skip_shadow_tables: Any, SIXTH, Public;
 }

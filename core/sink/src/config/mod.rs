@@ -24,7 +24,8 @@ use self::keys::{Destination, Secrecy, keys_of};
 pub use self::policy::{Guarantee, OnReject, Policy};
 pub use self::producer::{ProducerConfig, Properties, TopicRole};
 pub use self::stale_rules::{OnStale, StaleRules};
-use self::stream::stream_options;
+pub use self::stream::AvroNames;
+use self::stream::{is_avro, stream_options};
 pub use self::topics::Topics;
 use self::topics::is_legal;
 use crate::worker::Assignment;
@@ -47,6 +48,7 @@ pub struct Config {
     /// `None` for a webhook.
     pub topics: Option<Topics>,
     pub producer: ProducerConfig,
+    pub avro_names: AvroNames,
 }
 
 impl Config {
@@ -86,6 +88,7 @@ impl Config {
                 .transpose()?,
             producer: ProducerConfig::new(name, &settings)?,
             policy: Policy::new(&settings)?,
+            avro_names: AvroNames::of(&settings)?,
             name: name.to_owned(),
             settings,
         })
@@ -181,6 +184,11 @@ pub fn initialize(settings: &mut SinkSettings, cluster_version: Version) {
             .table_in_key
             .get_or_insert_with(|| "auto".to_owned());
     }
+    if is_avro(settings) && settings.kafka.is_some() && cluster_version >= Version::SIXTH {
+        settings
+            .avro_names
+            .get_or_insert_with(|| "standard".to_owned());
+    }
 }
 
 pub fn check_name(name: &str) -> Result<(), InvalidValue> {
@@ -225,9 +233,11 @@ pub fn merge(stored: &SinkSettings, changed: &SinkSettings) -> Result<SinkSettin
         }
     }
     all.extend(changed);
-    // Without it, the sink would behave like one from version 1.0.
-    if let Some(mode) = all.get_mut("table_in_key").filter(|mode| *mode == "") {
-        *mode = "auto".into();
+    // Without these, the sink would behave like one from an earlier version.
+    for (key, default) in [("table_in_key", "auto"), ("avro_names", "standard")] {
+        if let Some(mode) = all.get_mut(key).filter(|mode| *mode == "") {
+            *mode = default.into();
+        }
     }
     all.retain(|_, value| *value != "" && *value != 0 && *value != json!([]));
     Ok(from_given(all))

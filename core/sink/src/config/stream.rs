@@ -12,6 +12,27 @@ use kingbus_schema::filter::shadow;
 
 use super::Config;
 
+/// How an Avro sink names its fields and subjects.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum AvroNames {
+    /// As in version 1.1.
+    #[default]
+    Legacy,
+    /// A field keeps its name, and Confluent's converter finds every subject.
+    Standard,
+}
+
+impl AvroNames {
+    pub(super) fn of(settings: &SinkSettings) -> Result<AvroNames, InvalidValue> {
+        let all = [
+            ("standard", AvroNames::Standard),
+            ("legacy", AvroNames::Legacy),
+        ];
+        named(settings.avro_names.as_deref().unwrap_or("legacy"), &all)
+            .map_err(|error| InvalidValue::of("avro_names", error))
+    }
+}
+
 impl Config {
     /// Whether its Connect records are converted to Avro.
     pub fn is_avro(&self) -> bool {
@@ -29,6 +50,7 @@ impl Config {
                 stream.format,
                 // Another registry may have other IDs, which are a part of each key.
                 &config.settings.schema_registry,
+                config.is_avro().then_some(config.avro_names),
                 stream.with_schema,
                 stream.is_debezium_compatible,
                 stream.decimals,
@@ -40,7 +62,7 @@ impl Config {
     }
 }
 
-fn is_avro(settings: &SinkSettings) -> bool {
+pub(super) fn is_avro(settings: &SinkSettings) -> bool {
     let format = settings.format.as_deref().unwrap_or_default();
     format.trim().eq_ignore_ascii_case("avro")
 }

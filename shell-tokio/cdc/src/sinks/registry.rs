@@ -100,7 +100,7 @@ impl AvroEncoder {
 
     async fn convert(&mut self, record: &Record, part: Part) -> Result<Option<Bytes>, Failure> {
         let mut converted = self.converter.convert(record, part);
-        if let Ok(Converted::NeedsId(registration)) = converted {
+        while let Ok(Converted::NeedsId(registration)) = converted {
             let id = self.id_of(&registration).await?;
             self.converter.set_id(&registration, id);
             converted = self.converter.convert(record, part);
@@ -108,7 +108,7 @@ impl AvroEncoder {
         match converted {
             Ok(Converted::Message(message)) => Ok(Some(message.into())),
             Ok(Converted::Unchanged) => Ok(None),
-            Ok(Converted::NeedsId(_)) => unreachable!("the ID was just set"),
+            Ok(Converted::NeedsId(_)) => unreachable!("the loop has set all IDs"),
             Err(error) => Err(Failure::Rejected(format!(
                 "cannot encode it in Avro: {error}"
             ))),

@@ -11,7 +11,7 @@ use kingbus_base::invalid::InvalidValue;
 use kingbus_base::version::Version;
 use kingbus_cdc::{StreamOptions, connect_schemas};
 use kingbus_schema::{Name, Selection};
-use kingbus_sink::{Config, initialize};
+use kingbus_sink::{AvroNames, Config, initialize};
 
 use super::sink_details::load;
 use crate::Port;
@@ -44,13 +44,14 @@ pub(crate) async fn get(
         [known] => (known.database.clone(), known.table.clone()),
         _ => return Err(InvalidValue::of("table", "matches several tables. Give DB.TABLE").into()),
     };
+    let (options, names) = stream_options(&port, &wanted, &name).await?;
     let options = StreamOptions {
         history: Some(history),
         source,
-        ..stream_options(&port, &wanted, &name).await?
+        ..options
     };
     let schemas = connect_schemas(&options, &name).ok_or_else(unknown)?;
-    let translate = |connect: Vec<u8>| avro_schema(&connect).map_err(InvalidValue::new);
+    let translate = |connect: Vec<u8>| avro_schema(&connect, names).map_err(InvalidValue::new);
     Ok(Json(AvroSchemas {
         key: schemas.key.map(translate).transpose()?,
         value: translate(schemas.envelope)?,
@@ -62,7 +63,7 @@ async fn stream_options(
     port: &Port,
     wanted: &WantedAvroSchemas,
     (database, table): &Name,
-) -> Result<StreamOptions, Failure> {
+) -> Result<(StreamOptions, AvroNames), Failure> {
     let invalid = |text: &str| Err(InvalidValue::of("sink", text).into());
     let status = port.node().await?.current_status().await?;
     let names = match (&wanted.sink, &wanted.topic_prefix) {
@@ -81,10 +82,13 @@ async fn stream_options(
         if found.is_some() {
             return invalid("several Avro sinks deliver this table. Choose one with --sink");
         }
-        found = Some(StreamOptions {
-            filter,
-            ..config.stream
-        });
+        found = Some((
+            StreamOptions {
+                filter,
+                ..config.stream
+            },
+            config.avro_names,
+        ));
     }
     if let Some(options) = found {
         return Ok(options);
@@ -101,5 +105,6 @@ async fn stream_options(
         ..SinkSettings::default()
     };
     initialize(&mut settings, Version(status.cluster_version));
-    Ok(Config::new(DEFAULT_PREFIX, settings)?.stream)
+    let config = Config::new(DEFAULT_PREFIX, settings)?;
+    Ok((config.stream, config.avro_names))
 }

@@ -170,6 +170,9 @@ struct KafkaArgs {
     /// Schema registry for the avro format
     #[arg(long, value_name = "URL")]
     schema_registry: Option<String>,
+    /// Names of Avro fields and subjects: standard, or legacy as in version 1.1 [default: standard]
+    #[arg(long, value_name = "STYLE")]
+    avro_names: Option<String>,
     /// User name for the registry
     #[arg(long, value_name = "USER")]
     registry_user: Option<String>,
@@ -245,6 +248,7 @@ impl SettingsArgs {
             debezium_compatible: kafka.debezium_compatible,
             table_in_key: kafka.table_in_key,
             schema_registry: kafka.schema_registry,
+            avro_names: kafka.avro_names,
             registry_user: kafka.registry_user,
         })
     }
