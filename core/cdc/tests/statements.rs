@@ -17,6 +17,7 @@ fn events(transactions: &[&[&str]]) -> Vec<u8> {
         for text in *texts {
             match *text {
                 "INCIDENT" => binlog.event(kind::INCIDENT, &[1, 0, 0]),
+                "UNKNOWN" => binlog.event(172, &[]),
                 text => binlog.query(text),
             }
         }
@@ -76,6 +77,16 @@ fn each_way_to_end_a_transaction_ends_it() {
             Some(ops.len() - 1)
         );
     }
+}
+
+#[test]
+fn event_of_an_unknown_type_is_not_skipped() {
+    let events = events(&[&["BEGIN", "UNKNOWN", "COMMIT"]]);
+    let mut changes = Changes::new(StreamOptions::default());
+    let error = changes
+        .take(&events, &mut Vec::new())
+        .expect_err("it may have rows");
+    assert!(error.text.contains("unknown event type 172"), "{error:?}");
 }
 
 #[test]

@@ -117,6 +117,11 @@ pub mod kind {
     pub const WRITE_ROWS_COMPRESSED_V1: u8 = 166;
     pub const DELETE_ROWS_COMPRESSED: u8 = 171;
 
+    /// Whether MySQL 9.7 or MariaDB 11.8 has it.
+    pub fn is_known(kind: u8) -> bool {
+        matches!(kind, START_V3..=GTID_TAGGED | ANNOTATE_ROWS..=DELETE_ROWS_COMPRESSED)
+    }
+
     /// Whether this is the second event of a file, which has the GTIDs of the earlier files.
     #[inline]
     pub fn is_previous_gtids(kind: u8) -> bool {

@@ -3,7 +3,9 @@
 use std::collections::VecDeque;
 
 use kingbus_binlog::Flavor;
-use kingbus_binlog::event::{Checksum, GtidEvent, HEADER_LEN, Header, Query, clock, kind, mariadb};
+use kingbus_binlog::event::{
+    Checksum, GtidEvent, HEADER_LEN, Header, Query, clock, flags, kind, mariadb,
+};
 use kingbus_binlog::scn::Scn;
 use kingbus_rows::image::table_id;
 use kingbus_rows::table_map::{self, Table};
@@ -318,6 +320,14 @@ impl Decoder {
             }
             kind::XID => self.end(out),
             kind::XA_PREPARE => self.xa_prepare(body.first() == Some(&1), out),
+            // A newer server may put rows in it, as MariaDB 12 does with the fragments of a huge one.
+            other
+                if self.is_block
+                    && !kind::is_known(other)
+                    && head.flags & flags::IGNORABLE == 0 =>
+            {
+                self.report(&format!("unknown event type {other}. Upgrade kingbus"), out)?;
+            }
             _ => {}
         }
         Ok(())
