@@ -11,13 +11,14 @@ use kingbus_rows::Decimals;
 use kingbus_rows::image::Cell;
 use kingbus_rows::table_map::{self, Column, MetadataLevel, Table};
 use kingbus_schema::filter::shadow;
-use kingbus_schema::{Cascade, Ddl, Definition, Name, SchemaFollower, Selection};
+use kingbus_schema::{Cascade, Ddl, Definition, Name, SchemaFollower, Selection, fold_case};
 
 use super::stream::StreamOptions;
 use crate::column_rules::SeenRenames;
 use crate::connect::{RecordShape, RecordStyle};
 use crate::error::{DecodeError, TableError};
 use crate::masks::Masks;
+use crate::snapshot::error::ReadError;
 
 /// Maximum number of table maps cached between statements.
 const TABLES_MAX: usize = 1_024;
@@ -315,6 +316,27 @@ impl Tables {
         if self.needs_defaults(definition_after(schema, name, number)) {
             schema.request(number, name);
         }
+    }
+
+    /// Fails if a sink's reads would have another key than its changes. A replica can add one of its own.
+    pub(crate) fn check_read_key(
+        &self,
+        read: &Table,
+        schema: &SchemaFollower,
+        number: u64,
+    ) -> Result<(), ReadError> {
+        let name = (read.database.clone(), read.name.clone());
+        let Some(logged) = definition_after(schema, &name, number).and_then(Definition::key_names)
+        else {
+            return Ok(());
+        };
+        let own = Vec::from_iter(read.key.iter().map(|at| fold_case(&read.columns[*at].name)));
+        if !self.scope.is_sink || own.is_empty() || own == logged {
+            return Ok(());
+        }
+        Err(ReadError::OtherKey {
+            table: format!("{}.{}", name.0, name.1),
+        })
     }
 
     /// Prepares a table whose snapshot starts after transaction `number`.

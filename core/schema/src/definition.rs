@@ -5,7 +5,7 @@ use kingbus_base::fingerprint::Fingerprint;
 use serde::{Deserialize, Serialize};
 
 use super::Name;
-use super::charsets::is_same_name;
+use super::charsets::{fold_case, is_same_name};
 use super::column::{Column, Family, StringType, position};
 use super::foreign_keys::ForeignKeys;
 use super::grammar::{Alteration, ColumnClause, Position, ROW_END};
@@ -58,6 +58,16 @@ impl Definition {
     /// key that the server uses in place of a declared one.
     pub fn key(&self) -> Vec<usize> {
         self.known_key().unwrap_or_default()
+    }
+
+    /// Returns their names in lower case, unless the key may be unknown.
+    pub fn key_names(&self) -> Option<Vec<String>> {
+        let key = self.known_key().filter(|_| !self.is_partial)?;
+        Some(
+            key.iter()
+                .map(|at| fold_case(&self.columns[*at].name))
+                .collect(),
+        )
     }
 
     pub fn unique_keys(&self) -> usize {

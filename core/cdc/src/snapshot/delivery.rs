@@ -42,6 +42,9 @@ impl Snapshot {
             }
             Found::Layout(layout) => {
                 let number = Scn(lines.transaction.scn).number();
+                if let Err(error) = tables.check_read_key(&layout.table, schema, number) {
+                    return self.failures.add(failure(error));
+                }
                 let selected = tables.prepare_read(layout.table.clone(), schema, number);
                 self.start_table(layout, selected, lines, out);
             }

@@ -80,6 +80,11 @@ pub enum ReadError {
          hash. Change the mask, or add '!{table}' to the table patterns"
     )]
     KeyHidden { table: String },
+    #[error(
+        "{table} has another primary key on the query server than on the source, so its rows would arrive \
+         twice. Give it the same one on both, or choose another query server"
+    )]
+    OtherKey { table: String },
     #[error("{text:?} is not a value of the column {column}")]
     Bound { text: String, column: String },
     #[error("the query server sent a malformed row")]
