@@ -27,7 +27,7 @@ pub use self::stale_rules::{OnStale, StaleRules};
 pub use self::stream::AvroNames;
 use self::stream::{is_avro, stream_options};
 pub use self::topics::Topics;
-use self::topics::is_legal;
+use self::topics::{check_lengths, is_legal};
 use crate::worker::Assignment;
 use crate::{Partition, Route};
 
@@ -80,6 +80,7 @@ impl Config {
                 "give it together with ssl_key",
             ));
         }
+        check_lengths(&settings)?;
         let prefix = settings.topic_prefix.as_deref().unwrap_or(name);
         Ok(Config {
             stream: stream_options(&settings, prefix)?,

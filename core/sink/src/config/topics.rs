@@ -7,6 +7,9 @@ use kingbus_cdc::routing::{Routing, TOPIC_BYTES_MAX};
 
 use super::stream::routing;
 
+/// No longer template gives a valid name.
+const TEMPLATE_BYTES_MAX: usize = 10 * TOPIC_BYTES_MAX;
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Topics {
     routing: Routing,
@@ -75,4 +78,36 @@ impl Topics {
     pub fn of_table(&self, database: &str, table: &str) -> String {
         self.routing.topic(database, table)
     }
+}
+
+/// Comes before any template is expanded, which would multiply their lengths.
+pub(super) fn check_lengths(settings: &SinkSettings) -> Result<(), InvalidValue> {
+    for (key, text) in [
+        ("topic_prefix", &settings.topic_prefix),
+        ("topic", &settings.topic),
+        ("ddl_topic", &settings.ddl_topic),
+        ("position_topic", &settings.position_topic),
+    ] {
+        if text
+            .as_ref()
+            .is_some_and(|text| text.len() > TEMPLATE_BYTES_MAX)
+        {
+            return Err(InvalidValue::of(
+                key,
+                format!("is too long. A topic's name has up to {TOPIC_BYTES_MAX} characters"),
+            ));
+        }
+    }
+    Ok(())
+}
+
+#[test]
+fn long_template_is_refused_before_it_is_expanded() {
+    let settings = SinkSettings {
+        kafka: Some("k".to_owned()),
+        topic: Some("{prefix}".repeat(1 << 20)),
+        topic_prefix: Some("p".repeat(1 << 20)),
+        ..SinkSettings::default()
+    };
+    assert!(crate::Config::new("s", settings).is_err());
 }
