@@ -174,7 +174,13 @@ impl Registry {
         };
         let client = WebhookClient::new(url, options).await;
         Ok(Registry {
-            client: client.map_err(|error| InvalidValue::of("schema_registry", error))?,
+            client: client.map_err(|error| match &settings.ssl_cert {
+                Some(_) if is_https => InvalidValue::of(
+                    "ssl_cert",
+                    format!("the registry also gets this client certificate, which must be X.509 version 3: {error}"),
+                ),
+                Some(_) | None => InvalidValue::of("schema_registry", error),
+            })?,
             redaction: Redaction::new(settings),
             authorization: credentials.map(|credentials| format!("Basic {credentials}")),
         })

@@ -96,6 +96,9 @@ impl Error {
                 "Restore its replicas, or lower its min.insync.replicas"
             }
             (Code::UnsupportedCompressionType, _) => "Change --compression",
+            (Code::UnsupportedForMessageFormat, _) => {
+                "For Azure Event Hubs, set --compression none --fencing false"
+            }
             (Code::MessageTimedOut, _) => "If the link is slow, lower --batch-size",
             _ => return error,
         };
