@@ -33,7 +33,7 @@ pub enum ObjectKind {
     Piece(u32),
     /// `NAME.checked`: the leader has read the whole backup at this time.
     Checked,
-    /// `NAME.NUMBER.corrupt`: a reader has found that piece corrupt at this time.
+    /// `NAME.NUMBER.corrupt`: a reader has found that piece corrupt.
     Corrupt(u32),
     /// `NAME.started`: what was known of a backup at its start.
     Started,

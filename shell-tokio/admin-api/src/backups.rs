@@ -13,7 +13,7 @@ use crate::binlog::ArchiveStatus;
 pub struct RecoveryWindow {
     /// When the oldest usable backup was taken, in UTC.
     pub from: String,
-    /// The last archived commit, or the newest backup if that is later, in UTC.
+    /// The last archived commit, or a later backup with no further transactions, in UTC.
     pub to: String,
 }
 

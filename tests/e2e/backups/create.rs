@@ -158,10 +158,11 @@ fn slow_corrupt_backup_does_not_replace_a_good_one() {
         let file = fs::File::open(stage.archive.join(name)).expect("it exists");
         file.set_modified(old).expect("it is ours");
     }
-    wait::until("the corrupt backup has expired", || {
+    wait::until("the leader has found the corruption", || {
         write();
-        (!has(&corrupt, "backup")).then_some(())
+        has(&corrupt, "00000000.corrupt").then_some(())
     });
+    stage.wait_alerts(&["recovery-gap"]);
     assert!(has(&good, "backup"));
 
     let successor = stage.back_up("");

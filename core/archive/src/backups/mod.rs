@@ -138,9 +138,8 @@ fn corruption_in(backup: &Backup, objects: &Objects) -> Option<Corruption> {
     backup.pieces.iter().find_map(|piece| {
         let object = backup.object(ObjectKind::Piece(piece.id));
         Corruption::of_size(objects, object.clone(), Some(piece.object_bytes)).or_else(|| {
-            let marker = objects.get(&backup.object(ObjectKind::Corrupt(piece.id)))?;
-            // A piece that is newer than its marker has been replaced.
-            (marker.written_us >= objects[&object].written_us).then(|| Corruption {
+            let is_marked = objects.contains_key(&backup.object(ObjectKind::Corrupt(piece.id)));
+            is_marked.then(|| Corruption {
                 object,
                 reason: Some("checksum mismatch".to_owned()),
             })

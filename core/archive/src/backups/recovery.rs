@@ -94,13 +94,32 @@ impl<'a> Recovery<'a> {
     }
 
     pub fn window(&self) -> Option<Window> {
-        let times: Vec<u64> = self.usable().map(|listed| listed.backup.taken_s).collect();
-        let commits_us = self.contents.recoverable().and_then(|one| one.commits_us);
-        let last_commit_s = commits_us.map_or(0, |(_, last_us)| last_us / 1_000_000);
-        Some(Window {
-            from_s: *times.iter().min()?,
-            to_s: last_commit_s.max(*times.iter().max()?),
-        })
+        let from_s = self.usable().map(|listed| listed.backup.taken_s).min()?;
+        let Some(range) = self.contents.recoverable() else {
+            return Some(Window {
+                from_s,
+                to_s: from_s,
+            });
+        };
+        let last_commit_s = range
+            .commits_us
+            .map_or(0, |(_, last_us)| last_us / 1_000_000);
+        // A backup shows that nothing was committed for a while, unless it is ahead of the archive.
+        let is_reached = |backup: &&Arc<Backup>| {
+            backup
+                .gtids
+                .minus(&range.before)
+                .minus(&range.gtids)
+                .is_empty()
+        };
+        let reached = self
+            .usable()
+            .map(|listed| &listed.backup)
+            .filter(is_reached);
+        let to_s = reached
+            .map(|backup| backup.taken_s)
+            .fold(last_commit_s.max(from_s), u64::max);
+        Some(Window { from_s, to_s })
     }
 
     /// Returns when the newest usable backup was taken.
@@ -115,31 +134,34 @@ impl<'a> Recovery<'a> {
         equal.map(|drill| drill.ended_s)
     }
 
-    /// Returns the names of the backups to delete: those that are older than `keep_s`, and are corrupt or
-    /// have a good successor.
+    /// Returns the names of the backups to delete: those that are older than `keep_s`, and have a good
+    /// successor. Until then, even a corrupt one is kept, since a copy may repair it.
     pub(crate) fn expired_backups(&self, keep_s: u64, unix_s: u64) -> Vec<&'a str> {
         let (all, now_s) = (self.backups.finished(), self.contents.time_s(unix_s));
         let last_good = all.iter().rposition(|listed| self.is_good(listed));
         let expired = all.iter().enumerate().filter(|(at, listed)| {
-            listed.written_s.saturating_add(keep_s) < now_s
-                && (listed.corruption.is_some() || Some(*at) < last_good)
+            listed.written_s.saturating_add(keep_s) < now_s && Some(*at) < last_good
         });
         expired.map(|(_, listed)| &*listed.backup.name).collect()
     }
 
-    /// Returns the backup that is about to replace an intact one, unless the leader has just read it.
-    /// Nothing expires until it has.
+    /// Returns the backup that is about to replace others, unless the leader has read it since they became
+    /// due. Nothing expires until it has.
     pub fn backup_to_check(&self, keep_s: u64, unix_s: u64) -> Option<&'a Arc<Backup>> {
-        let mut all = self.backups.finished().iter();
-        let successor = all.clone().rfind(|listed| self.is_good(listed))?;
+        let all = self.backups.finished();
+        let successor = all.iter().rfind(|listed| self.is_good(listed))?;
+        let expired = self.expired_backups(keep_s, unix_s);
+        let replaced = all
+            .iter()
+            .filter(|one| expired.contains(&&*one.backup.name));
+        let due_s = replaced
+            .map(|one| one.written_s.saturating_add(keep_s))
+            .max()?;
         let now_s = self.contents.time_s(unix_s);
         let is_checked = successor
             .checked_s
-            .is_some_and(|at_s| now_s < at_s + CHECK_VALID_S);
-        let expired = self.expired_backups(keep_s, unix_s);
-        let replaces =
-            all.any(|one| one.corruption.is_none() && expired.contains(&&*one.backup.name));
-        (replaces && !is_checked).then_some(&successor.backup)
+            .is_some_and(|at_s| due_s <= at_s && now_s < at_s + CHECK_VALID_S);
+        (!is_checked).then_some(&successor.backup)
     }
 
     /// Returns the binlog files to delete: those that are older than `keep_s`, up to the first that a
@@ -150,7 +172,7 @@ impl<'a> Recovery<'a> {
         let finished = self.backups.finished().iter();
         let kept: Vec<&ListedBackup> = finished
             .chain(self.backups.unfinished())
-            .filter(|one| one.corruption.is_none() && !expired.contains(&&*one.backup.name))
+            .filter(|one| !expired.contains(&&*one.backup.name))
             .collect();
         let is_needed = |file: &Manifest| {
             let mut backups = kept.iter().map(|listed| &listed.backup);
@@ -242,7 +264,10 @@ impl<'a> Recovery<'a> {
 
     /// A backup within `keep_s` needs a little binlog from before it was finished, which is no problem.
     fn blocked_expiry(&self, keep_s: u64, unix_s: u64) -> Option<String> {
-        if let Some(backup) = self.backup_to_check(keep_s.saturating_add(CHECK_VALID_S), unix_s) {
+        let is_overdue = !self
+            .expired_backups(keep_s.saturating_add(CHECK_VALID_S), unix_s)
+            .is_empty();
+        if let Some(backup) = self.backup_to_check(keep_s, unix_s).filter(|_| is_overdue) {
             return Some(format!(
                 "Nothing expires until the leader has read {}. See its server log.",
                 backup.name
@@ -274,8 +299,10 @@ impl<'a> Recovery<'a> {
         let drill = self.backups.last_drill()?;
         (drill.result != DrillResult::Equal).then(|| {
             format!(
-                "The last drill, of {}, has the result '{}': {:.300}",
-                drill.backup, drill.result, drill.detail
+                "The last drill, of {}, has the result '{}': {:.500}",
+                drill.backup,
+                drill.result,
+                drill.detail.lines().next().unwrap_or_default()
             )
         })
     }

@@ -130,6 +130,26 @@ fn last_good_backup_and_its_binlog_outlive_keep_for() {
 }
 
 #[test]
+fn only_backup_is_kept_for_a_repair() {
+    let mut storage = storage();
+    add(&mut storage, backup(2));
+    storage.remove("k2.00000000.piece");
+    assert_eq!(deleted(&storage, Cleanup::Expired), "b.1.zst b.1.json");
+}
+
+#[test]
+fn window_does_not_reach_a_backup_that_is_ahead_of_the_archive() {
+    let mut storage = storage();
+    add(&mut storage, backup(6));
+    add(&mut storage, backup(12));
+    let contents = storage.contents();
+    let window = Recovery::new(&contents, None)
+        .window()
+        .expect("it has backups");
+    assert!(window.to_s < backup(12).taken_s);
+}
+
+#[test]
 fn replaced_backup_expires_before_its_binlog() {
     let mut storage = storage();
     add(&mut storage, backup(1));
@@ -168,13 +188,22 @@ fn successor_is_read_before_anything_expires() {
     assert_eq!(to_check(&storage), None);
     storage.put("k6.checked", None);
     storage.put("k6.00000000.piece", None);
+    assert_eq!(to_check(&storage), None, "only a read clears the mark");
+    storage.remove("k6.00000000.corrupt");
     assert_eq!(
         to_check(&storage).as_deref(),
         Some("k6"),
-        "its piece is newer than both markers"
+        "its piece is newer than the check"
     );
     storage.put("k6.checked", None);
     assert!(deleted(&storage, Cleanup::Expired).starts_with("k2.backup"));
+
+    add(&mut storage, backup(4));
+    assert_eq!(
+        to_check(&storage).as_deref(),
+        Some("k6"),
+        "another has become due since"
+    );
 
     storage.set_clock_s(100_000);
     storage.close(9);

@@ -328,7 +328,7 @@ async fn check_backup(
     while let Some(block) = download.next().await? {
         progress.add(&backup.name, block.len());
     }
-    // It has been repaired, perhaps with a copy that has kept its old time.
+    // It has been repaired.
     if listed.corruption.is_some() {
         for piece in &backup.pieces {
             bucket
