@@ -117,6 +117,9 @@ pub struct RestorePoint {
 pub struct ArchiveStatus {
     /// The archive's URL. None: no archive is configured on this node.
     pub url: Option<String>,
+    /// Whether this node reaches the storage through `archive.endpoint`.
+    #[serde(default)]
+    pub has_endpoint: bool,
     /// Number of archived closed files. None: the archive has not been listed yet.
     pub files: Option<usize>,
     /// Their total uncompressed size.

@@ -52,14 +52,17 @@ fn slow_tables_come_back_exactly_after_a_drop_a_truncate_and_a_cascade() {
             "CREATE TABLE shop.teams (id INT PRIMARY KEY)",
             "CREATE TABLE shop.members (id INT PRIMARY KEY, team INT, \
              CONSTRAINT team FOREIGN KEY (team) REFERENCES shop.teams (id) ON DELETE CASCADE)",
+            "CREATE TABLE shop.desks (id INT PRIMARY KEY, team INT, \
+             FOREIGN KEY (team) REFERENCES shop.teams (id) ON DELETE SET NULL)",
             "INSERT INTO shop.teams VALUES (1), (2)",
+            "INSERT INTO shop.desks VALUES (1, 1), (2, 2), (3, NULL)",
             "INSERT INTO shop.members VALUES (1, 1), (2, 1), (3, 2)",
         ]);
         let odd_values = "SELECT MD5(CONCAT_WS('|', id, f + 0e0, d, n, b + 0, y, dt, UNIX_TIMESTAMP(ts), t, \
             e + 0, s + 0, HEX(j), HEX(g), HEX(latin), HEX(wide), MD5(body), HEX(raw), twice)) \
             FROM shop.`odd ``x` ORDER BY id";
         let state = |server: &Server| {
-            let sums = ["teams", "members"].map(|table| checksum(server, table));
+            let sums = ["teams", "members", "desks"].map(|table| checksum(server, table));
             (server.rows::<String>(odd_values), sums)
         };
         let expected = state(source);
@@ -78,8 +81,8 @@ fn slow_tables_come_back_exactly_after_a_drop_a_truncate_and_a_cascade() {
             ))
             .expect(1, "the schema history has no shop.typo")
             .expect(1, "has no table `shop`.`typo`");
-        let tables =
-            "'shop.`odd ``x`,shop.orders=orders_old,shop.teams=teams_old,shop.members=members_old'";
+        let tables = "'shop.`odd ``x`,shop.orders=orders_old,shop.teams=teams_old,shop.members=members_old,\
+             shop.desks=desks_old'";
         operator
             .run(&format!(
                 "{restore} --export-tables {tables} --output all.sql"
@@ -92,6 +95,8 @@ fn slow_tables_come_back_exactly_after_a_drop_a_truncate_and_a_cascade() {
             "USE shop",
             "INSERT INTO teams SELECT * FROM teams_old WHERE id = 1",
             "INSERT INTO members SELECT * FROM members_old WHERE team = 1",
+            "UPDATE desks JOIN desks_old USING (id) SET desks.team = desks_old.team \
+             WHERE desks.team IS NULL AND desks_old.team = 1",
             "UPDATE orders SET id = id + (SELECT MAX(id) FROM orders_old) ORDER BY id DESC",
             "INSERT INTO orders SELECT * FROM orders_old",
         ]);

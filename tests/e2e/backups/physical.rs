@@ -2,6 +2,7 @@
 
 use kingbus_harness::check::{follow, wait_same_executed};
 use kingbus_harness::mysqld::{Server, Version};
+use kingbus_harness::wait;
 
 use super::{Stage, host, orders};
 
@@ -14,6 +15,12 @@ fn slow_physical_backup_of_a_promoted_source_is_rolled_forward_from_its_own_posi
         stage.write(&["CREATE TABLE shop.log (n INT)"]);
         wait_same_executed(&stage.source, &promoted);
         promoted.run(&["STOP SLAVE", "RESET SLAVE ALL"]);
+        wait::until("the node has lost its replica", || {
+            stage.node().status()?["replicas"]
+                .as_array()?
+                .is_empty()
+                .then_some(())
+        });
         stage.cluster.follow(promoted.port(), "earliest");
         stage.source = promoted;
         stage.write(&["INSERT INTO shop.log VALUES (1)"]);

@@ -175,6 +175,11 @@ fn check_archive(client: &Client, bucket: &Bucket) -> Result<()> {
         stored.intersects(&newest.gtids) || stored.contains_set(&newest.before),
         "{url} is the archive of another source. Check --url and --stream."
     );
+    ensure!(
+        newest.key.is_some() || bucket.settings().keys.is_empty(),
+        "The archive's newest binlog is not encrypted, so the nodes may not have this key. Omit --key-file, or \
+         wait for the first upload with archive.key_file."
+    );
     bucket
         .check_key(newest)
         .context("The archive is encrypted. Give its keys with --key-file")

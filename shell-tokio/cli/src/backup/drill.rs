@@ -143,8 +143,14 @@ impl DrillArgs {
             ));
         }
         let outcome = report(&drill);
-        recorded.context("The result was not recorded")?;
-        outcome
+        match recorded.context("The result was not recorded") {
+            Err(error) if outcome.is_ok() => Err(error),
+            Err(error) => {
+                note(&format!("warning: {error:#}"));
+                outcome
+            }
+            Ok(()) => outcome,
+        }
     }
 
     fn source_connections(&self, own: &Connections) -> Result<Connections> {

@@ -32,7 +32,9 @@ pub(crate) struct ArchiveArgs {
 
 impl ArchiveArgs {
     pub(crate) fn open(&self, node: &NodeArgs, client: &Client) -> Result<Bucket> {
-        let url = client.get(&endpoints::ARCHIVE)?.url;
+        let ArchiveStatus {
+            url, has_endpoint, ..
+        } = client.get(&endpoints::ARCHIVE)?;
         let url =
             url.context("The node has no archive. Add an [archive] section to its configuration.")?;
         let stream = url
@@ -50,6 +52,10 @@ impl ArchiveArgs {
             Some(url) => config::Archive::at(url).context("--url")?,
             None => match configured()? {
                 Some(settings) => settings,
+                // The URL alone would lead to the provider's own service.
+                None if has_endpoint => bail!(
+                    "The node's archive has an endpoint. Give --config with a file that has its [archive] section."
+                ),
                 None => config::Archive::at(stream.as_ref().map_or(&url, |(root, _)| root))?,
             },
         };

@@ -196,7 +196,12 @@ impl Rounds {
             };
             self.commit(&files, file, mode).await?;
         }
-        match step.pin {
+        // After a long upload, the position may belong to an archive that is no longer configured.
+        let is_configured = shared
+            .archive()
+            .settings()
+            .is_some_and(|now| now.url == listing.bucket.settings().url);
+        match step.pin.filter(|_| is_configured) {
             Some(entry) => shared.set_position(scn, entry).await,
             None => Ok(()),
         }

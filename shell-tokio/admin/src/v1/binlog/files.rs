@@ -59,6 +59,7 @@ pub(crate) async fn archive(port: Port) -> Result<Json<ArchiveStatus>, Response>
     let log = LogState::from(&*status);
     let waiting = archive.backlog(&requests.files().await.map_err(unavailable)?, &log);
     let mut answer = ArchiveStatus {
+        has_endpoint: settings.endpoint.is_some(),
         url: Some(settings.url),
         waiting: waiting.files,
         first_waiting: waiting.first,

@@ -97,7 +97,7 @@ impl ExportFile {
             .map(|one| format!("{} with {} row(s)", one.table, one.rows));
         let counts = Vec::from_iter(counts);
         let merge = if self.tables.iter().any(|table| table.new_name.is_some()) {
-            " Then copy the missing rows into the original tables, with INSERT ... SELECT."
+            " Then merge the copies into the original tables, as docs/guides/point-in-time.md shows."
         } else {
             ""
         };
@@ -108,8 +108,7 @@ impl ExportFile {
         let float_table = export.tables.iter().find(|table| table.has_floats);
         let problem = (!export.incomplete_databases.is_empty()).then(|| {
             format!(
-                "The file does not have the views, routines and events of {}. Copy them from the \
-                 restored server.",
+                "The file does not have the views, routines and events of {}. Recreate them from SHOW CREATE on the restored server.",
                 printable(&export.incomplete_databases.join(", "))
             )
         });
