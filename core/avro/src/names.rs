@@ -12,8 +12,8 @@ pub(crate) fn full_name(name: &str) -> String {
 /// Returns distinct names for the fields of a record. A valid name never changes.
 ///
 /// Debezium fails if two columns get the same name. Here, their characters are escaped instead. Numbering
-/// them would give one column's name to another after a `DROP COLUMN`. So would replacing the letters of other
-/// scripts, which standard names therefore always escape.
+/// them would give one column's name to another after a `DROP COLUMN`. So would replacing the letters of
+/// other scripts, which standard names therefore always escape.
 pub(crate) fn field_names(originals: &[&str], style: AvroNames) -> Vec<String> {
     let first_choice = |name: &&str| match style {
         AvroNames::Standard if !name.is_ascii() => adjust(&escape(name)),

@@ -4,8 +4,8 @@
 //! CREATE TABLE _t_new LIKE t ──> ALTER TABLE _t_new ──> copy rows ──> RENAME t TO _t_old, _t_new TO t
 //! ```
 //!
-//! Hours can pass before the cutover, so the history remembers what each `ALTER` does to the rows. These types
-//! are [stored](super::stored).
+//! Hours can pass before the cutover, so the history remembers what each `ALTER` does to the rows. These
+//! types are [stored](super::stored).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -163,7 +163,8 @@ fn may_merge_rows(ddl: &Ddl<'_>, statement: &Statement<'_>, before: &Definition)
             .find(|clause| clause.old.is_some_and(|own| is_same_name(own, name)));
         match (old.family, clause) {
             (Family::Int(from), Some(clause)) => {
-                !matches!(clause.data_type.family, Family::Int(to) if from <= to && old.unsigned == clause.data_type.unsigned)
+                let new = &clause.data_type;
+                !matches!(new.family, Family::Int(to) if from <= to && old.unsigned == new.unsigned)
             }
             (_, Some(_)) => true,
             (_, None) => {

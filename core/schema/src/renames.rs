@@ -1,7 +1,8 @@
 //! Remembers the former names of tables and columns, so that a rename cannot reveal a hidden column.
 //!
 //! Renames belong to names, not to definitions. They therefore outlast a table that is unknown,
-//! swapped or created again. The [lineage](super::lineage) travels with them. These types are [stored](super::stored).
+//! swapped or created again. The [lineage](super::lineage) travels with them. These types are
+//! [stored](super::stored).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

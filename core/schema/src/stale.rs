@@ -253,7 +253,8 @@ impl Altered<'_> {
         if !self.keeps_key(before, after) {
             return Some(StaleReason::KeyChanged);
         }
-        // An expression can depend on a hidden column, a collation or a display width, and be part of the key.
+        // An expression can depend on a hidden column, a collation or a display width, and be part of the
+        // key.
         let mut redefined = alteration.columns.iter().filter_map(|clause| clause.old);
         if before.has_generated
             && (alteration.converts.is_some() || redefined.any(|column| self.may_be_input(column)))

@@ -190,8 +190,8 @@ fn of_tables(config: &Config, tables: &[KnownTable]) -> Vec<String> {
         (OnStale::Resnapshot, " until the next automatic snapshot"),
         (
             OnStale::Alert,
-            ". If the destination has the same foreign keys, set --on-stale cascade=ignore. If it understands \
-             markers, --on-stale resnapshot with --markers repairs that",
+            ". If the destination has the same foreign keys, set --on-stale cascade=ignore. If it \
+             understands markers, --on-stale resnapshot with --markers repairs that",
         ),
     ] {
         let Some(names) = names(tables, |table| {

@@ -177,7 +177,7 @@ impl Registry {
             client: client.map_err(|error| match &settings.ssl_cert {
                 Some(_) if is_https => InvalidValue::of(
                     "ssl_cert",
-                    format!("the registry also gets this client certificate, which must be X.509 version 3: {error}"),
+                    format!("the registry needs a client certificate of X.509 version 3: {error}"),
                 ),
                 Some(_) | None => InvalidValue::of("schema_registry", error),
             })?,

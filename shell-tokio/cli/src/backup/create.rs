@@ -177,8 +177,8 @@ fn check_archive(client: &Client, bucket: &Bucket) -> Result<()> {
     );
     ensure!(
         newest.key.is_some() || bucket.settings().keys.is_empty(),
-        "The archive's newest binlog is not encrypted, so the nodes may not have this key. Omit --key-file, or \
-         wait for the first upload with archive.key_file."
+        "The archive's newest binlog is not encrypted, so the nodes may not have this key. Omit --key-file, \
+         or wait for the first upload with archive.key_file."
     );
     bucket
         .check_key(newest)

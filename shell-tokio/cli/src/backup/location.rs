@@ -54,7 +54,8 @@ impl ArchiveArgs {
                 Some(settings) => settings,
                 // The URL alone would lead to the provider's own service.
                 None if has_endpoint => bail!(
-                    "The node's archive has an endpoint. Give --config with a file that has its [archive] section."
+                    "The node's archive has an endpoint. Give --config with a file that has its \
+                     [archive] section."
                 ),
                 None => config::Archive::at(stream.as_ref().map_or(&url, |(root, _)| root))?,
             },

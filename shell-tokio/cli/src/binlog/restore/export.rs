@@ -108,7 +108,8 @@ impl ExportFile {
         let float_table = export.tables.iter().find(|table| table.has_floats);
         let problem = (!export.incomplete_databases.is_empty()).then(|| {
             format!(
-                "The file does not have the views, routines and events of {}. Recreate them from SHOW CREATE on the restored server.",
+                "The file does not have the views, routines and events of {}. Recreate them from SHOW \
+                 CREATE on the restored server.",
                 printable(&export.incomplete_databases.join(", "))
             )
         });

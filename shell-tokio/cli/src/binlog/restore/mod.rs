@@ -259,7 +259,10 @@ impl RestoreArgs {
                 .map(|table| format!("possibly also in {table}"));
         }
         problems.extend(rounded.map(|place| {
-            format!("The dump has rounded FLOAT values to six digits, {place}. Only a physical backup keeps them.")
+            format!(
+                "The dump has rounded FLOAT values to six digits, {place}. Only a physical \
+                 backup keeps them."
+            )
         }));
         done(&text, fields)?;
         if problems.is_empty() {

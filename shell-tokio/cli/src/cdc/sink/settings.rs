@@ -45,7 +45,8 @@ pub(crate) struct SettingsArgs {
     /// Maximum rows per second of a snapshot [default: 0, no limit]
     #[arg(long, value_name = "ROWS", value_parser = number::<u64>)]
     snapshot_rate: Option<u64>,
-    /// Leave out the shadow tables of pt-online-schema-change, gh-ost and LHM, and treat a cutover as its ALTER
+    /// Leave out the shadow tables of pt-online-schema-change, gh-ost and LHM, and treat a cutover as its
+    /// ALTER
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     skip_shadow_tables: Option<bool>,
     /// When a table becomes stale: alert, resnapshot or ignore, also by table and reason, as in
