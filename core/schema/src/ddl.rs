@@ -55,6 +55,12 @@ pub enum Ddl<'a> {
     Rows(DdlKind, Vec<Name>),
     /// REPAIR TABLE, which may lose rows. Consumers receive it like [`Ddl::Other`].
     Repair(Vec<Name>),
+    /// A trigger of pt-online-schema-change, which copies a table's rows to one that can have any name.
+    /// Consumers receive it like [`Ddl::Other`].
+    CopyTrigger {
+        table: Name,
+        copy: Name,
+    },
 }
 
 /// The ALTER TABLE operations that remove or replace rows. The server does not allow them together
@@ -89,6 +95,7 @@ impl<'a> Ddl<'a> {
             Ddl::Database { name, .. } | Ddl::DropDatabase(name) => *name = fold_case(name),
             Ddl::Create { table, .. } | Ddl::Index { table, .. } => fold(table),
             Ddl::Alter { table, renamed, .. } => renamed.iter_mut().chain([table]).for_each(fold),
+            Ddl::CopyTrigger { table, copy } => [table, copy].into_iter().for_each(fold),
             Ddl::Shadow(tables)
             | Ddl::Drop(tables)
             | Ddl::Rows(_, tables)
@@ -147,10 +154,29 @@ impl<'a> Ddl<'a> {
             } else if at.take_any(&["REPAIR TABLE", "REPAIR TABLES"]) {
                 let tables = at.list().filter_map(|mut item| item.table(database));
                 Ddl::Repair(tables.collect())
+            } else if creates && let Some(trigger) = Ddl::copy_trigger(at, database) {
+                trigger
             } else {
                 Ddl::of_database(statement, database)
             },
         )
+    }
+
+    fn copy_trigger(mut at: Cursor<'a>, database: &str) -> Option<Ddl<'a>> {
+        at.seek("TRIGGER").then_some(())?;
+        at.table(database)?.1.starts_with("pt_osc_").then_some(())?;
+        at.seek("ON").then_some(())?;
+        let table = at.table(database)?;
+        at.require(&["FOR EACH ROW"])?;
+        at.take("BEGIN");
+        // Later versions first declare a handler for a missing table.
+        if at.take("DECLARE") {
+            at.seek("END").then_some(())?;
+            at.symbol(';');
+        }
+        at.require(&["DELETE IGNORE FROM", "REPLACE INTO"])?;
+        let copy = at.table(&table.0)?;
+        Some(Ddl::CopyTrigger { table, copy })
     }
 
     fn create_table(mut at: Cursor<'a>, database: &str, replaces: bool) -> Option<Ddl<'a>> {

@@ -62,6 +62,7 @@ impl Ddl<'_> {
     pub fn effects(&self) -> Vec<TableEffect> {
         let (kind, tables): (_, BTreeSet<_>) = match self {
             Ddl::Other
+            | Ddl::CopyTrigger { .. }
             | Ddl::Unreadable
             | Ddl::Database { .. }
             | Ddl::DropDatabase(_)

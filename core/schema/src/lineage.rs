@@ -36,7 +36,7 @@ pub(crate) struct Lineage(Arc<BTreeMap<(Name, Origin), u64>>);
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Origin {
-    /// The table was created `LIKE` this one.
+    /// The table was created `LIKE` this one, or a tool fills it from there.
     Copy(Name),
     /// A column is generated from another, or has it in its default. Both are in lower case.
     Input { column: String, input: String },
@@ -53,6 +53,7 @@ impl Lineage {
             } => {
                 self.add(number, table, Origin::Copy(original.clone()));
             }
+            Ddl::CopyTrigger { table, copy } => self.add(number, copy, Origin::Copy(table.clone())),
             Ddl::Create { table, body, .. } => self.add_columns(number, table, *body),
             Ddl::Alter { table, clauses, .. } => {
                 for column in clauses.list().flat_map(defined_columns) {
@@ -241,6 +242,12 @@ mod tests {
                 "ALTER TABLE t CHANGE secret s TEXT; ALTER TABLE t ADD x TEXT AS (s)",
                 "t",
                 "x",
+            ),
+            (
+                "CREATE DEFINER=`a`@`%` TRIGGER `pt_osc_d_t_del` AFTER DELETE ON `d`.`t` FOR EACH ROW \
+                 DELETE IGNORE FROM `d`.`u` WHERE id = OLD.id",
+                "u",
+                "secret",
             ),
             ("CREATE TABLE u LIKE t; CREATE TABLE v (LIKE u)", "v", "old"),
             (

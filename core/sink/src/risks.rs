@@ -125,7 +125,7 @@ fn of_column_rules(config: &Config, evidence: &Evidence<'_>) -> Vec<String> {
     let mut warnings = Vec::from_iter(inherited.map(|(column, origin)| {
         format!(
             "{column} is withheld or masked, because it was renamed, copied or computed from {origin}. To \
-             deliver it, change the rule for that column, or add that column to --include-columns."
+             deliver it, the sink must also deliver {origin} in clear text."
         )
     }));
     if let others @ 1.. = evidence.inherited.len().saturating_sub(NAMED_MAX) {
@@ -139,7 +139,7 @@ fn of_column_rules(config: &Config, evidence: &Evidence<'_>) -> Vec<String> {
     let narrow = filter.narrow_rules();
     if !narrow.is_empty() {
         warnings.push(format!(
-            "A table that is copied with CREATE TABLE ... SELECT or from a dump gets no column rules. To \
+            "A table that is not copied directly with CREATE TABLE ... LIKE gets no column rules. To \
              cover it, write the patterns as {}.",
             narrow[..narrow.len().min(NAMED_MAX)].join(",")
         ));

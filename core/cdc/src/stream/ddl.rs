@@ -40,7 +40,11 @@ impl PendingDdl {
             Ddl::Other if statement.is_account_statement() => {
                 scope.privileges.is_all() && scope.filter.is_all()
             }
-            Ddl::Other | Ddl::Repair(_) | Ddl::Unreadable | Ddl::Shadow(_) => {
+            Ddl::Other
+            | Ddl::Repair(_)
+            | Ddl::Unreadable
+            | Ddl::Shadow(_)
+            | Ddl::CopyTrigger { .. } => {
                 scope.privileges.is_all() && !scope.filter.has_masks_or_column_lists()
             }
             _ => effects.iter().all(|effect| may_read(&effect.table)),

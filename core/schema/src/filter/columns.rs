@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use super::pattern::{Glob, InvalidPattern, parse, split_list};
-use super::{Selection, TablePattern};
+use super::{Selection, TablePattern, shadow};
 use crate::{Name, Renames, fold_case};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -169,7 +169,10 @@ impl Selection {
         let mut own = former.tables.difference(&former.copied);
         let is_named = own.any(|table| names.iter().any(|name| self.names_in_list(table, name)));
         let mut strictest = None;
-        for table in &former.tables {
+        // Of equal treatments, the first is named, which should be the table that the rule was written for.
+        let mut tables = Vec::from_iter(&former.tables);
+        tables.sort_by_key(|(_, table)| shadow::originals(table).next().is_some());
+        for table in tables {
             let is_copied = former.copied.contains(table);
             let names = names.iter().map(|name| (name, is_copied));
             for (name, is_origin) in names.chain(inputs.iter().map(|input| (input, true))) {

@@ -191,7 +191,7 @@ impl History {
                     self.set(number, table, altered);
                 }
             }
-            Ddl::Other | Ddl::Rows(..) | Ddl::Repair(_) => {}
+            Ddl::Other | Ddl::Rows(..) | Ddl::Repair(_) | Ddl::CopyTrigger { .. } => {}
             Ddl::Unreadable => self.forget_all(number),
             Ddl::Shadow(tables) => {
                 self.logs_temporary_tables |= statement.may_use_temporary_table;
