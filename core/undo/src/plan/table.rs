@@ -329,7 +329,10 @@ impl Table {
 
     fn triggers(&self, events: &[&str]) -> impl Iterator<Item = (&String, &String)> {
         self.facts.triggers.iter().filter_map(|row| match &row[..] {
-            [name, event] if events.contains(&event.as_str()) => Some((name, event)),
+            // From MariaDB 12 on, it is a list.
+            [name, event] if event.split(',').any(|one| events.contains(&one.trim())) => {
+                Some((name, event))
+            }
             _ => None,
         })
     }

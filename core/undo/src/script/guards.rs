@@ -111,8 +111,8 @@ impl Guard<'_> {
         let triggers = facts::triggers(&usage.logged.name);
         self.fail_if_any(
             &format!(
-                "{triggers} AND EVENT_MANIPULATION IN ('{}')",
-                self.table.events().join("', '")
+                "{triggers} AND EVENT_MANIPULATION REGEXP '{}'",
+                self.table.events().join("|")
             ),
             &format!("Triggers of {label} would fire; see kingbus undo --ignore"),
         );
