@@ -244,7 +244,9 @@ fn check_topic_creation(settings: &SinkSettings) -> Result<(), InvalidValue> {
         if count == Some(0) {
             return Err(InvalidValue::of(key, "must be at least 1"));
         }
-        if count.is_some() && settings.create_topics.is_none() {
+        // An exactly-once sink creates its position topic in any case.
+        let applies = key == "replication_factor" && settings.delivery.is_some();
+        if count.is_some() && settings.create_topics.is_none() && !applies {
             return Err(InvalidValue::of(key, "needs --create-topics"));
         }
     }
@@ -296,4 +298,13 @@ fn parse_pairs(
 fn one_of(key: &str, text: &str, all: &[&'static str]) -> Result<&'static str, InvalidValue> {
     let pairs: Vec<_> = all.iter().map(|name| (*name, *name)).collect();
     named(text, &pairs).map_err(|error| InvalidValue::of(key, error))
+}
+
+#[test]
+fn position_topic_takes_a_replication_factor() {
+    let is_valid = |more: &str| {
+        let json = format!(r#"{{"kafka":"k","replication_factor":3{more}}}"#);
+        ProducerConfig::new("s", &serde_json::from_str(&json).expect("settings")).is_ok()
+    };
+    assert!(is_valid(r#","delivery":"exactly-once""#) && !is_valid(""));
 }
