@@ -4,6 +4,7 @@ mod avro;
 mod brokers;
 mod copy;
 mod debezium;
+mod migrations;
 mod relay;
 mod transactions;
 mod webhook;

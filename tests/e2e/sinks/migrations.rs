@@ -1,0 +1,288 @@
+//! Tests what migrations do to a sink: they reveal no hidden value, and make only changed tables stale.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use kingbus_harness::alerts;
+use kingbus_harness::cdc::{Stage, lines};
+use kingbus_harness::matrix::Versions;
+use kingbus_harness::mysqld::Version;
+use rand::SeedableRng as _;
+use rand::rngs::StdRng;
+use rand::seq::SliceRandom as _;
+use serde_json::Value;
+
+use super::webhook::listen;
+use super::{run, wait_delivered};
+
+/// Each keeps the columns `id` and `{secret}` in the table `{t}`. `{n}` is a new number.
+const REVEALING: [&str; 11] = [
+    "ALTER TABLE {t} ADD g{n} TEXT AS (LOWER({secret})) VIRTUAL",
+    "ALTER TABLE {t} ADD g{n} TEXT AS (CONCAT('x', {secret})) STORED INVISIBLE",
+    "ALTER TABLE {t} ADD a{n} TEXT AS ({secret}), ADD b{n} TEXT AS (TRIM(a{n}))",
+    "ALTER TABLE {t} ADD e{n} VARCHAR(40) DEFAULT (UPPER({secret}))",
+    "CREATE TABLE copy{n} LIKE {t}; INSERT INTO copy{n} (id, {secret}) SELECT id, {secret} FROM {t}",
+    "CREATE TABLE lhmn_{t} (id INT PRIMARY KEY, {secret} VARCHAR(40)); {copy lhmn_{t}}; \
+     RENAME TABLE {t} TO lhma_2027_01_01_00_00_00_{n}_{t}, lhmn_{t} TO {t}",
+    "CREATE TABLE _{t}_new (id INT PRIMARY KEY, {secret} VARCHAR(40), g{n} TEXT AS ({secret})); \
+     {copy _{t}_new}; RENAME TABLE {t} TO _{t}_old, _{t}_new TO {t}; DROP TABLE _{t}_old",
+    "CREATE TABLE v{n} LIKE {t}; {copy v{n}}; RENAME TABLE {t} TO w{n}, v{n} TO {t}",
+    "CREATE TABLE x{n} (id INT PRIMARY KEY, {secret} VARCHAR(40)); CREATE TRIGGER pt_osc_{n}_del AFTER \
+     DELETE ON {t} FOR EACH ROW DELETE IGNORE FROM x{n} WHERE id = OLD.id; {copy x{n}}; \
+     RENAME TABLE {t} TO w{n}, x{n} TO {t}",
+    "RENAME TABLE {t} TO t{n}",
+    "CREATE TABLE _{t}_gho (id INT PRIMARY KEY, {secret} VARCHAR(40)); ALTER TABLE _{t}_gho CHANGE {secret} \
+     s{n} VARCHAR(40); INSERT INTO _{t}_gho SELECT id, {secret} FROM {t}; \
+     RENAME TABLE {t} TO _{t}_del, _{t}_gho TO {t}; DROP TABLE _{t}_del",
+];
+
+const TABLE: &str = "(id INT PRIMARY KEY, n INT, u INT UNSIGNED, v VARCHAR(9), d DECIMAL(8, 2), \
+    e ENUM('b', 'c'), s SET('b', 'c'), at DATETIME, spare INT) CHARSET utf8mb3";
+
+const ROWS: &str = "(1, 1, 4000000000, 'é ', 1.5, 'c', 'b,c', '2027-01-01 10:00:00', NULL), \
+    (2, 1, 0, '', -1, 'b', '', '2027-01-02 10:00:00', 7)";
+
+/// Those that start with `~` are also run as an online schema change.
+const EVERYDAY: [&str; 28] = [
+    "~ADD INDEX (v)",
+    "~ADD x INT",
+    "~ADD x INT DEFAULT 0",
+    "~ADD x TEXT FIRST",
+    "~DROP spare",
+    "~MODIFY id BIGINT",
+    "~MODIFY n BIGINT",
+    "~MODIFY v VARCHAR(300)",
+    "~MODIFY v TEXT",
+    "~CONVERT TO CHARACTER SET utf8mb4",
+    "~ENGINE = InnoDB",
+    "~COMMENT 'c'",
+    "ADD UNIQUE (v)",
+    "ADD CHECK (n > 0)",
+    "ADD x INT AS (n * 2)",
+    "ALTER n SET DEFAULT 5",
+    "CHANGE n m INT",
+    "MODIFY n INT NOT NULL",
+    "MODIFY n INT AFTER v",
+    "MODIFY u BIGINT",
+    "MODIFY v VARCHAR(9) CHARSET utf8mb4 NOT NULL",
+    "MODIFY v CHAR(9)",
+    "MODIFY d DECIMAL(12, 2)",
+    "MODIFY d DECIMAL(12, 4)",
+    "MODIFY e ENUM('c', 'a', 'b')",
+    "MODIFY s SET('a', 'b', 'c')",
+    "MODIFY s SET('c', 'b')",
+    "MODIFY at DATETIME(3)",
+];
+
+fn start(name: &str, version: Version) -> Stage {
+    let stage = Stage::start(name, 1, Versions::all(version), &[]);
+    if version.is_mariadb() {
+        stage.run(&["GRANT SLAVE MONITOR ON *.* TO reader"]);
+    }
+    stage.run(&["CREATE DATABASE d"]);
+    stage
+}
+
+fn run_script(stage: &Stage, script: &str) {
+    eprintln!("{script}");
+    stage.run(&Vec::from_iter(
+        ["USE d"].into_iter().chain(script.split("; ")),
+    ));
+}
+
+#[test]
+fn no_migration_reveals_a_hidden_value() {
+    migrate_at_random(Version::V8_4, 1);
+}
+
+#[test]
+fn slow_no_migration_reveals_a_hidden_value_on_any_server() {
+    for version in [Version::V8_0, Version::V9_7, Version::Maria11_8] {
+        migrate_at_random(version, rand::random());
+    }
+}
+
+fn migrate_at_random(version: Version, seed: u64) {
+    eprintln!("seed {seed}");
+    let (stage, mut rng) = (start("hidden", version), StdRng::seed_from_u64(seed));
+    run_script(
+        &stage,
+        "CREATE TABLE users (id INT PRIMARY KEY, email VARCHAR(40), login TEXT AS (LOWER(email))); \
+         INSERT INTO users (id, email) VALUES (0, 'planted')",
+    );
+    stage.node().wait_output(&["schema"], "d.users");
+    let (address, receiver) = listen(VecDeque::new());
+    let sinks = [
+        ("hashed", "--mask-columns d.users.email"),
+        (
+            "excluded",
+            "--exclude-columns d.users.email --format debezium",
+        ),
+        ("listed", "--include-columns d.users.id --format maxwell"),
+    ];
+    for (name, rule) in sinks {
+        run(
+            &stage,
+            &format!(
+                "sink add {name} --url http://{address}/ --tables d.* {rule} --snapshot --markers \
+                 --on-stale resnapshot --resnapshot-interval 1s"
+            ),
+        );
+    }
+    let (mut table, mut secret) = ("users".to_owned(), "email".to_owned());
+    let mut migrations = [REVEALING; 2].concat();
+    migrations.shuffle(&mut rng);
+    for (n, migration) in (1..).zip(migrations) {
+        let mut script = migration.replace("{t}", &table);
+        script = script.replace("{n}", &n.to_string());
+        if let Some((head, rest)) = script.split_once("{copy ")
+            && let Some((target, tail)) = rest.split_once('}')
+        {
+            script = format!(
+                "{head}INSERT INTO {target} (id, {{secret}}) SELECT id, {{secret}} FROM {table}{tail}"
+            );
+        }
+        run_script(&stage, &script.replace("{secret}", &secret));
+        if script.ends_with(&format!("TO t{n}")) {
+            table = format!("t{n}");
+        } else if script.contains("CHANGE") {
+            secret = format!("s{n}");
+        }
+        run_script(
+            &stage,
+            &format!(
+                "INSERT INTO {table} (id, {secret}) VALUES ({n}, 'planted{n}'); \
+                 UPDATE {table} SET {secret} = 'planted-{n}' WHERE id = 0"
+            ),
+        );
+    }
+    let node = stage.node();
+    let mut sent = run(
+        &stage,
+        "changes --after earliest --until latest --tables d.* --exclude-columns d.users.email",
+    );
+    for (name, _) in sinks {
+        run(&stage, &format!("sink reset {name} --snapshot --yes"));
+        wait_delivered(node, name);
+        sent += &run(&stage, &format!("sink show {name}"));
+    }
+    assert!(sent.contains("renamed, copied or computed from"), "{sent}");
+    sent += &(run(&stage, "status --json")
+        + &run(&stage, "events")
+        + &node.log()
+        + &alerts::metrics(node));
+    for (_, head, body) in &receiver.lock().expect("no panic").requests {
+        sent += &format!("{head:?}\n{body}");
+    }
+    assert!(sent.contains(r#""id":20"#));
+    let leaks = Vec::from_iter(
+        sent.lines()
+            .filter(|line| line.to_lowercase().contains("planted")),
+    );
+    assert!(leaks.is_empty(), "{}", leaks.join("\n"));
+}
+
+#[test]
+fn everyday_migrations_make_only_changed_tables_stale() {
+    check_marks(Version::V8_4);
+}
+
+#[test]
+fn slow_everyday_migrations_make_only_changed_tables_stale_on_mariadb() {
+    check_marks(Version::Maria11_8);
+}
+
+fn check_marks(version: Version) {
+    let stage = start("everyday", version);
+    let mut scripts = Vec::new();
+    for clause in EVERYDAY {
+        scripts.push(format!("ALTER TABLE ? {}", clause.trim_start_matches('~')));
+        scripts.extend(clause.strip_prefix('~').map(|clause| {
+            let columns = if clause.starts_with("DROP") { "" } else { ", spare" };
+            format!(
+                "CREATE TABLE _?_new LIKE ?; ALTER TABLE _?_new {clause}; INSERT IGNORE INTO _?_new \
+                 (id, n, u, v, d, e, s, at{columns}) SELECT id, n, u, v, d, e, s, at{columns} FROM ?; \
+                 RENAME TABLE ? TO _?_old, _?_new TO ?; DROP TABLE _?_old"
+            )
+        }));
+    }
+    for at in 0..scripts.len() {
+        run_script(
+            &stage,
+            &format!("CREATE TABLE t{at} {TABLE}; INSERT INTO t{at} VALUES {ROWS}"),
+        );
+    }
+    run_script(
+        &stage,
+        "CREATE DATABASE percona; CREATE TABLE percona.checksums (this_crc BIGINT)",
+    );
+    stage.node().wait_output(&["schema"], "percona.checksums");
+    let (address, receiver) = listen(VecDeque::new());
+    run(
+        &stage,
+        &format!("sink add s --url http://{address}/ --tables d.* --skip-shadow-tables --snapshot"),
+    );
+    wait_delivered(stage.node(), "s");
+    let copy = |table: &str| {
+        let output = run(
+            &stage,
+            &format!("changes --snapshot --until latest --lines rows --tables d.{table}"),
+        );
+        let mut rows = Vec::from_iter(
+            lines(&output)
+                .iter()
+                .filter_map(|line| line["after"].as_object().cloned()),
+        );
+        rows.iter_mut()
+            .for_each(|row| row.retain(|_, value| !value.is_null()));
+        assert_eq!(rows.len(), 2, "{output}");
+        rows
+    };
+    let before = copy("t0");
+    for (at, script) in scripts.iter().enumerate() {
+        run_script(&stage, &script.replace('?', &format!("t{at}")));
+    }
+    run_script(
+        &stage,
+        "SET binlog_format = STATEMENT; REPLACE INTO percona.checksums SELECT BIT_XOR(CRC32(n)) FROM t0",
+    );
+    wait_delivered(stage.node(), "s");
+
+    let shown: Value = serde_json::from_str(&run(&stage, "sink show s --json")).expect("JSON");
+    let tables = shown["tables"].as_array().expect("a list").iter();
+    let stale = BTreeSet::from_iter(
+        tables
+            .filter(|table| table["state"] != "live")
+            .filter_map(|table| table["table"].as_str()),
+    );
+    for (at, script) in scripts.iter().enumerate() {
+        let is_changed = copy(&format!("t{at}")) != before;
+        assert_eq!(stale.contains(&*format!("d.t{at}")), is_changed, "{script}");
+    }
+    let sent = lines(&receiver.lock().expect("no panic").accepted);
+    let mut tables = sent.iter().filter_map(|line| line["table"].as_str());
+    assert!(tables.all(|table| !table.starts_with('_')));
+}
+
+#[test]
+fn slow_snapshot_does_not_use_a_key_that_only_the_query_server_has() {
+    let stage = start("other-key", Version::V8_4);
+    run_script(
+        &stage,
+        "CREATE TABLE stock (sku VARCHAR(9) NOT NULL UNIQUE); INSERT INTO stock VALUES ('a')",
+    );
+    stage.node().wait_output(&["schema"], "d.stock");
+    // The source stands in for a replica that has added a key of its own.
+    run_script(
+        &stage,
+        "SET sql_log_bin = 0; ALTER TABLE stock ADD my_row_id SERIAL PRIMARY KEY INVISIBLE",
+    );
+    let (address, _) = listen(VecDeque::new());
+    run(
+        &stage,
+        &format!("sink add s --url http://{address}/ --tables d.stock --snapshot"),
+    );
+    stage.node().wait_output(
+        &["sink", "show", "s"],
+        "another primary key on the query server",
+    );
+}
