@@ -141,7 +141,11 @@ fn towards(goal: ChannelGoal, seen: &Observation, channel: Option<&Channel>) -> 
             ]);
         }
         (ChannelGoal::RUNNING, None) => actions.extend(connect(Topology::new_channel(seen))),
-        (_, None) => {}
+        // The next round starts the threads that ran.
+        (ChannelGoal::Threads { .. }, None) => {
+            actions.push(Action::Attach(Topology::new_channel(seen)))
+        }
+        (ChannelGoal::Absent, None) => {}
         (ChannelGoal::Threads { receiver, applier }, Some(channel)) => {
             let threads = [
                 (Threads::Receiver, receiver, channel.receiver),
