@@ -48,15 +48,7 @@ impl Bucket {
     /// Reads a backup, and records that it may replace older ones.
     pub async fn check_backup(&self, backup: &Backup) -> Result<(), ArchiveError> {
         let mut download = BackupDownload::new(self, backup)?;
-        loop {
-            match download.next().await {
-                Ok(Some(_)) => {}
-                Ok(None) => break,
-                // The listing has shown that it exists and has the right size.
-                Err(_) if download.current.as_ref().is_some_and(Download::is_cold) => break,
-                Err(error) => return Err(error),
-            }
-        }
+        while download.next().await?.is_some() {}
         self.put_marker(backup, ObjectKind::Checked).await
     }
 

@@ -381,4 +381,18 @@ mod tests {
         ));
         assert!(download.is_cold());
     }
+
+    #[tokio::test]
+    async fn cold_backup_is_not_marked_as_checked() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let (bucket, requests) = limited_server(directory.path());
+        let backup = kingbus_archive::Backup {
+            name: "backup-1".to_owned(),
+            pieces: vec![Default::default()],
+            ..Default::default()
+        };
+        let error = bucket.check_backup(&backup).await.expect_err("it is cold");
+        assert!(error.to_string().contains("cold storage"), "{error}");
+        assert!(!requests.try_iter().any(|method| method.starts_with("PUT")));
+    }
 }
