@@ -160,7 +160,7 @@ fn slow_rounded_floats_are_no_success() {
         "CREATE TABLE shop.weights (id INT PRIMARY KEY, kg FLOAT)",
         "INSERT INTO shop.weights VALUES (1, 1.2345678)",
     ]);
-    stage.back_up("");
+    let backup = stage.back_up("");
     for (name, options, code) in [
         ("all", "", 3),
         (
@@ -175,10 +175,17 @@ fn slow_rounded_floats_are_no_success() {
         ),
     ] {
         let server = stage.empty_server(name);
-        let line = format!(
-            "restore {} --from-backup --through latest {options}",
-            host(&server)
-        );
-        stage.operator.run(&line).expect(code, "FLOAT");
+        let restore = |source: &str, options: &str| {
+            let line = format!(
+                "restore {} {source} --through latest {options}",
+                host(&server)
+            );
+            stage.operator.run(&line)
+        };
+        let resume = format!("--backup {backup}");
+        restore(&resume, "").expect(1, "was not loaded from");
+        let first = restore("--from-backup", options).expect(code, "FLOAT");
+        assert!(first.errors.contains(&format!("with {resume} and without")));
+        restore(&resume, &options.replace(".sql", "-again.sql")).expect(code, "Verified");
     }
 }

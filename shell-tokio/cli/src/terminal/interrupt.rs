@@ -10,8 +10,9 @@ use crate::client::note;
 const INTERRUPTED: i32 = 130;
 
 /// Makes Ctrl-C print `text` before it ends the process. Only the first call counts.
-pub(crate) fn say_on_interrupt(text: &'static str) {
+pub(crate) fn say_on_interrupt(text: impl Into<String>) {
     static INSTALLED: Once = Once::new();
+    let text = text.into();
     INSTALLED.call_once(|| {
         std::thread::spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread()

@@ -3,6 +3,7 @@
 
 use std::io::{IsTerminal, stderr};
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -53,8 +54,8 @@ pub(crate) struct Job<'a> {
     /// The transactions of the backup, and of an earlier attempt.
     executed: GtidSet,
     target: Target,
-    /// A column whose values the loaded dump has rounded.
-    pub(super) rounded_column: Option<String>,
+    /// The archived backup that the server was loaded from, in this run or an earlier one.
+    pub(super) backup: Option<Arc<Backup>>,
 }
 
 impl Access {
@@ -107,7 +108,7 @@ impl<'a> Job<'a> {
             access,
             point,
             executed,
-            rounded_column: None,
+            backup: None,
         })
     }
 
@@ -143,7 +144,6 @@ impl<'a> Job<'a> {
                 )
             })
         })?;
-        self.rounded_column.clone_from(&backup.rounded_column);
         self.settings.is_position_confirmed = true;
         // The backup of a server that has only just got GTIDs has none.
         self.settings.allows_local_changes = true;
@@ -193,13 +193,22 @@ impl<'a> Job<'a> {
             let mut restore = Restore::start(server, &self.target, &self.settings)?;
             follow(&mut restore).map_err(|error| match &self.point.last {
                 Some(last) => anyhow!(
-                    "{error:#}\nTo resume, restore again with --through {}, and without --from-backup.",
-                    last.gtid
+                    "{error:#}\nTo resume, restore again with --through {}, {}.",
+                    last.gtid,
+                    self.resume_options()
                 ),
                 None => error,
             })?;
             Ok(restore.finish()?)
         })
+    }
+
+    /// Says how a later command continues on this server. It has to know what the backup lacks.
+    pub(super) fn resume_options(&self) -> String {
+        match &self.backup {
+            Some(backup) => format!("with --backup {} and without --from-backup", backup.name),
+            None => "without --from-backup".to_owned(),
+        }
     }
 
     /// Compares the server's tables with the schema history. The error says why that is not possible.

@@ -40,10 +40,6 @@ use crate::terminal::confirm::ConfirmArgs;
 use crate::terminal::interrupt::say_on_interrupt;
 use crate::terminal::output::{Incomplete, done};
 
-const INTERRUPTED: &str = "Once its backup is loaded, the server continues up to the target. Run this \
-    command again without --from-backup to verify the result, or STOP REPLICA there to stop it. Its \
-    replica_parallel_* variables stay changed until it restarts.";
-
 #[derive(Debug, Args)]
 pub(crate) struct RestoreArgs {
     #[command(flatten)]
@@ -51,8 +47,8 @@ pub(crate) struct RestoreArgs {
     /// First load the newest backup before the target from the archive. The server must have no tables
     #[arg(long)]
     from_backup: bool,
-    /// Use this backup instead of the newest
-    #[arg(long, value_name = "NAME", requires = "from_backup")]
+    /// Use this backup instead of the newest. Without --from-backup, the server was already loaded from it
+    #[arg(long, value_name = "NAME")]
     backup: Option<String>,
     /// Instead of using a server, unpack and prepare a physical backup in this empty directory
     #[arg(long, value_name = "DIR", requires = "from_backup", conflicts_with_all = ["host", "export_tables"])]
@@ -95,10 +91,11 @@ impl RestoreArgs {
         let Some(job) = job else {
             return Ok(());
         };
-        note(
-            "If this command is interrupted, the server continues up to the target. Run it again without \
-             --from-backup to verify the result.",
-        );
+        note(&format!(
+            "If this command is interrupted, the server continues up to the target. To verify the \
+             result, run it again {}.",
+            job.resume_options()
+        ));
         self.finish(&job, export)
     }
 
@@ -146,6 +143,7 @@ impl RestoreArgs {
             &self.channel,
             &self.node,
         )?;
+        job.backup = Some(backup.clone());
         job.check_load(&bucket, &backup)?;
         export.inspect(|file| file.check_names(&job));
         let plan = format!(
@@ -157,12 +155,15 @@ impl RestoreArgs {
         if !self.confirm.proceed("Restore?", || Ok(plan))? {
             return Ok(None);
         }
-        say_on_interrupt(INTERRUPTED);
+        say_on_interrupt(interrupted_text(&job));
         job.load(&bucket, &backup)?;
         note(&format!("Loaded {}.", backup.name));
-        job.check().context(
-            "The backup is loaded. Correct this, and run the command again without --from-backup",
-        )?;
+        job.check().with_context(|| {
+            format!(
+                "The backup is loaded. Correct this, and run the command again {}",
+                job.resume_options()
+            )
+        })?;
         Ok(Some(job))
     }
 
@@ -182,8 +183,10 @@ impl RestoreArgs {
             executed.union(&stored.through(position));
         }
         let sets_position = executed != own;
+        let backup = self.loaded_backup(&access.client, &executed)?;
         let point = self.point.resolve(&access.client, &[&executed])?;
         let mut job = Job::new(access, point, executed, &self.channel, &self.node)?;
+        job.backup = backup;
         job.settings.allows_local_changes = self.allow_local_changes;
         job.settings.is_position_confirmed = self.backup_gtids.is_some();
         let remark = if sets_position {
@@ -200,12 +203,25 @@ impl RestoreArgs {
         {
             return Ok(None);
         }
-        say_on_interrupt(INTERRUPTED);
+        say_on_interrupt(interrupted_text(&job));
         if sets_position {
             job.set_position()?;
             job.check()?;
         }
         Ok(Some(job))
+    }
+
+    /// Returns the backup that an earlier run has loaded into a server with these transactions.
+    fn loaded_backup(&self, client: &Client, executed: &GtidSet) -> Result<Option<Arc<Backup>>> {
+        let Some(name) = &self.backup else {
+            return Ok(None);
+        };
+        let backups = list_backups(&self.archive.open(&self.node, client)?)?;
+        let backup = named(&backups, name)?;
+        if !executed.contains_set(&backup.gtids) {
+            bail!("The server was not loaded from {name}. To load it, add --from-backup.");
+        }
+        Ok(Some(backup.clone()))
     }
 
     fn finish(&self, job: &Job<'_>, export: Option<ExportFile>) -> Result<()> {
@@ -218,7 +234,7 @@ impl RestoreArgs {
         let problem = tables
             .as_ref()
             .ok()
-            .and_then(|check| check.problem(self.from_backup));
+            .and_then(|check| check.problem(job.backup.is_some()));
         let mut text = format!(
             "Applied {} in {}. {}",
             transactions(applied),
@@ -235,20 +251,25 @@ impl RestoreArgs {
             format!("The server does not have the source's tables, so its backup was incomplete. {problem}")
         }));
         let mut rounded = job
-            .rounded_column
-            .as_deref()
+            .backup
+            .as_ref()
+            .and_then(|backup| backup.rounded_column.as_deref())
             .map(|column| format!("such as in {}", printable(column)));
         if let Some(file) = export {
             let exported = file.write(job.access).map_err(|error| {
                 anyhow::anyhow!(
-                    "{error:#}\nThe server is at the target. To export from it, run this command again \
-                     without --from-backup."
+                    "{error:#}\nThe server is at the target. To export from it, run this command again {}.",
+                    job.resume_options()
                 )
             })?;
             text = format!("{text}\n{}", exported.message);
             fields["exported_rows"] = exported.rows.into();
             problems.extend(exported.problem);
-            if let Some(table) = exported.float_table.as_ref().filter(|_| !self.from_backup) {
+            if let Some(table) = exported
+                .float_table
+                .as_ref()
+                .filter(|_| job.backup.is_none())
+            {
                 text += &format!(
                     "\nIf the server was loaded from a dump, the FLOAT values in {table} have only six \
                      digits."
@@ -270,6 +291,15 @@ impl RestoreArgs {
         }
         Err(Incomplete(problems.join("\n")).into())
     }
+}
+
+fn interrupted_text(job: &Job<'_>) -> String {
+    format!(
+        "Once its backup is loaded, the server continues up to the target. To verify the result, run \
+         this command again {}. To stop it, run STOP REPLICA there. Its replica_parallel_* variables \
+         stay changed until it restarts.",
+        job.resume_options()
+    )
 }
 
 /// Returns the known reasons why a backup may not have the source's rows.
