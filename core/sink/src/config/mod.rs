@@ -1,6 +1,5 @@
 //! Validates a sink's settings, and merges changes into them.
 
-mod keys;
 mod policy;
 mod producer;
 mod stale_rules;
@@ -10,7 +9,7 @@ mod topics;
 use std::fmt;
 use std::sync::Arc;
 
-use kingbus_api::sink_settings::SinkSettings;
+use kingbus_api::sink_settings::{Destination, Kind, SETTINGS, Secrecy, SinkSettings};
 use kingbus_base::invalid::InvalidValue;
 use kingbus_base::version::Version;
 use kingbus_cdc::StreamOptions;
@@ -20,7 +19,6 @@ use kingbus_log::state::consumers::{ARCHIVE, CONSUMER_NAME_BYTES_MAX};
 use kingbus_schema::Name;
 use serde_json::{Map, Value, json};
 
-use self::keys::{Destination, Secrecy, keys_of};
 pub use self::policy::{Guarantee, OnReject, Policy};
 pub use self::producer::{ProducerConfig, Properties, TopicRole};
 pub use self::stale_rules::{OnStale, StaleRules};
@@ -65,7 +63,7 @@ impl Config {
         } else {
             Destination::Kafka
         };
-        if let Some(key) = keys_of(&settings).find(|key| key.destination == other) {
+        if let Some(key) = settings.given().find(|key| key.destination == other) {
             return Err(InvalidValue::of(
                 key.name,
                 format!(
@@ -155,7 +153,8 @@ pub fn required_version(settings: &SinkSettings) -> Version {
         .on_stale
         .as_ref()
         .is_some_and(|text| text.contains(['=', ',']));
-    keys_of(settings)
+    settings
+        .given()
         .map(|key| key.version)
         .chain(has_rules.then_some(Version::SIXTH))
         .fold(Version::FOURTH, Version::max)
@@ -164,7 +163,10 @@ pub fn required_version(settings: &SinkSettings) -> Version {
 /// Returns the settings that may be shown. Headers keep their names, and the URL becomes `destination`.
 pub fn without_secrets(settings: &SinkSettings, destination: &str) -> SinkSettings {
     let mut public = given(settings);
-    for key in keys_of(settings).filter(|key| key.secrecy == Secrecy::Secret) {
+    for key in settings
+        .given()
+        .filter(|key| key.secrecy == Secrecy::Secret)
+    {
         public.remove(key.name);
     }
     let mut headers = settings.headers.clone();
@@ -209,8 +211,9 @@ pub fn check_name(name: &str) -> Result<(), InvalidValue> {
 /// Applies changed settings to the stored ones.
 pub fn merge(stored: &SinkSettings, changed: &SinkSettings) -> Result<SinkSettings, InvalidValue> {
     let mut all = given(stored);
+    let changed = &with_unset(changed, &mut all)?;
     // A destination that is removed takes its settings with it.
-    for key in keys_of(stored) {
+    for key in stored.given() {
         let address = match key.destination {
             Destination::Any => continue,
             Destination::Kafka => &changed.kafka,
@@ -241,6 +244,37 @@ pub fn merge(stored: &SinkSettings, changed: &SinkSettings) -> Result<SinkSettin
         }
     }
     all.retain(|_, value| *value != "" && *value != 0 && *value != json!([]));
+    Ok(from_given(all))
+}
+
+/// Removes the settings in `unset`, and returns the change with an empty text for those that have one.
+fn with_unset(
+    changed: &SinkSettings,
+    stored: &mut Map<String, Value>,
+) -> Result<SinkSettings, InvalidValue> {
+    let mut all = given(changed);
+    all.remove("unset");
+    for name in changed.unset.iter().flatten() {
+        if !SETTINGS.iter().any(|setting| setting.name == name) {
+            return Err(InvalidValue::of(
+                "unset",
+                format!("there is no setting {name:?}"),
+            ));
+        }
+        if changed.given().any(|setting| setting.name == name) {
+            return Err(InvalidValue::of(name, "cannot be both set and unset"));
+        }
+        for setting in SETTINGS {
+            match setting.kind {
+                Kind::Credential(owner) if owner == name => drop(stored.remove(setting.name)),
+                _ if setting.name != name => {}
+                Kind::Bool | Kind::Number(_) | Kind::List(_) => drop(stored.remove(name)),
+                Kind::Text(_) | Kind::Pem | Kind::Credential(_) => {
+                    drop(all.insert(name.clone(), "".into()))
+                }
+            }
+        }
+    }
     Ok(from_given(all))
 }
 

@@ -89,7 +89,7 @@ pub(crate) async fn patch(
         &old,
         &new,
         definition,
-        changed.tables.is_some(),
+        changed.tables.is_some() || changed.unset.iter().flatten().any(|name| name == "tables"),
         history.as_deref(),
     );
     port.change_cdc(CdcChange::of_sink(&name, update, stored.cluster_version))

@@ -9,13 +9,14 @@ use kingbus_admin_api::cdc::{NewSink, SinkDetails, SinkReset, StaleSelection};
 use kingbus_admin_api::request::{Endpoint, Id};
 use kingbus_admin_api::{Done, endpoints};
 use kingbus_api::doctor::{Diagnosis, Verdict};
+use kingbus_api::sink_settings::SinkSettings;
 use kingbus_api::sink_tables::{SinkTable, StaleReason, TableState};
 use kingbus_base::text::printable;
 use kingbus_schema::Selection;
 use serde::Deserialize;
 use serde_json::Value;
 
-use self::settings::SettingsArgs;
+use self::settings::{SettingsArgs, setting_name};
 pub(crate) use self::text::describe;
 use self::text::{consequences, details, list};
 use crate::client::node_args::NodeArgs;
@@ -46,6 +47,9 @@ pub(crate) enum SinkCommand {
     Set {
         #[command(flatten)]
         sink: Named,
+        /// Restore the default of these options, such as 'tls,partitions'
+        #[arg(long, value_name = "OPTIONS", value_delimiter = ',', value_parser = setting_name)]
+        unset: Option<Vec<String>>,
         #[command(flatten)]
         settings: Box<SettingsArgs>,
     },
@@ -143,8 +147,15 @@ impl SinkCommand {
                     format!("Added sink '{name}'. Check it with `kingbus sink show {name}`.\n");
                 done(&(text + &secret.unwrap_or_default()), added.value)
             }
-            SinkCommand::Set { sink, settings } => {
-                let body = settings.body()?;
+            SinkCommand::Set {
+                sink,
+                unset,
+                settings,
+            } => {
+                let body = SinkSettings {
+                    unset,
+                    ..settings.body()?
+                };
                 if is_unset(&body) {
                     bail!("Nothing to change. Give an option.");
                 }
