@@ -59,6 +59,89 @@ string_enum! {
         NotRead = "not-read",
         Repeated = "repeated",
         LeftoverRows = "leftover-rows",
+        TopicChanged = "topic-changed",
+        Requested = "requested",
+    }
+}
+
+/// The comparison of a table with its Kafka topic.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct VerifiedTable {
+    /// `DATABASE.TABLE`.
+    pub table: String,
+    /// `equal`, `different` or `not_checked`.
+    pub result: VerifyResult,
+    /// Why it was not checked.
+    pub reason: Option<String>,
+    #[serde(flatten)]
+    pub differences: TopicDifferences,
+}
+
+string_enum! {
+    /// Whether a topic has exactly a table's rows.
+    VerifyResult {
+        Equal = "equal",
+        Different = "different",
+        NotChecked = "not_checked",
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct TopicDifferences {
+    /// The rows that were read. One that changed meanwhile may not be among them.
+    pub rows: u64,
+    /// The rows that the topic does not have.
+    pub missing: u64,
+    /// Those that it has with other values.
+    pub different: u64,
+    /// The rows that only the topic has, unless another sink wrote them.
+    pub leftover: u64,
+    /// Those of them that a repair does not delete.
+    pub undeletable: u64,
+    /// Why it does not.
+    pub undeletable_reason: Option<String>,
+    /// The first ten differences.
+    pub examples: Vec<KeyDifference>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct KeyDifference {
+    /// `missing`, `different` or `leftover`.
+    pub kind: DifferenceKind,
+    /// The record's key, as JSON.
+    pub key: String,
+}
+
+string_enum! {
+    /// How a key's last record differs from its row.
+    DifferenceKind {
+        Missing = "missing",
+        Different = "different",
+        Leftover = "leftover",
+    }
+}
+
+impl VerifiedTable {
+    /// `doubt` says why the absence of differences proves nothing.
+    pub fn new(
+        table: String,
+        differences: TopicDifferences,
+        doubt: Option<String>,
+    ) -> VerifiedTable {
+        let (result, reason) = match doubt {
+            _ if !differences.examples.is_empty() => (VerifyResult::Different, None),
+            Some(reason) => (VerifyResult::NotChecked, Some(reason)),
+            None => (VerifyResult::Equal, None),
+        };
+        VerifiedTable {
+            table,
+            result,
+            reason,
+            differences,
+        }
     }
 }
 
@@ -117,8 +200,10 @@ impl StaleReason {
             StaleReason::NotRead => "its existing rows were not sent",
             StaleReason::Repeated => "it has no key, and was read again without markers",
             StaleReason::LeftoverRows => {
-                "it was read again without markers, so deleted rows may remain"
+                "it was read again, but deleted rows may remain at the destination"
             }
+            StaleReason::TopicChanged => "its topic was deleted, or partitions were added",
+            StaleReason::Requested => "an operator has requested a repair",
             StaleReason::Unknown => "of a reason that this version does not know",
         }
     }

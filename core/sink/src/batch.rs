@@ -14,6 +14,9 @@ pub struct Batch {
     pub is_transaction: bool,
     /// For the position topic, in the same transaction.
     pub position_record: Option<Bytes>,
+    /// Whether it passes through the [comparison](crate::comparison) that was last loaded. Otherwise, that
+    /// one is over.
+    pub is_compared: bool,
 }
 
 /// The result of a batch. An error has the number of records before the first one that failed. Those
@@ -47,6 +50,16 @@ impl Failure {
         Failure::Transient {
             text: text.into(),
             retry_after_ms: 0,
+        }
+    }
+
+    pub fn into_text(self) -> String {
+        match self {
+            Failure::Transient { text, .. }
+            | Failure::TimedOut { text, .. }
+            | Failure::Unexplained { text, .. }
+            | Failure::Rejected(text)
+            | Failure::Fatal(text) => text,
         }
     }
 

@@ -13,6 +13,7 @@
 
 mod batch;
 mod batch_size;
+pub mod comparison;
 mod config;
 mod intake;
 mod lease;

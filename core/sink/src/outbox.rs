@@ -158,6 +158,10 @@ impl Outbox {
         !self.has_batch() && self.advances_within(0).next().is_none()
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.records.is_empty() && self.advances.is_empty()
+    }
+
     pub(crate) fn starts_with_dead_letter(&self) -> bool {
         self.records
             .front()
@@ -185,6 +189,7 @@ impl Outbox {
             records: self.records.range(..self.batch_len).cloned().collect(),
             is_transaction,
             position_record: None,
+            is_compared: false,
         }
     }
 
@@ -352,7 +357,10 @@ impl Outbox {
     /// There is no position between a delete and its tombstone, so they must commit together.
     fn with_tombstone(&self, len: usize) -> usize {
         let splits_them = self.keeps_transactions_whole
-            && self.records[len - 1].kind == RecordKind::Delete
+            && matches!(
+                self.records[len - 1].kind,
+                RecordKind::Delete | RecordKind::Leftover
+            )
             && self.advances_within(len).all(|(after, _)| after < len);
         len + usize::from(splits_them)
     }

@@ -6,13 +6,12 @@ use bytes::Bytes;
 use kingbus_api::sink_tables::{StaleReason, TableSet};
 use kingbus_base::fingerprint::Fingerprint;
 use kingbus_binlog::scn::Scn;
+use kingbus_cdc::event::ChangeKind;
 use kingbus_log::state::delivery::DeliveryChange;
 use kingbus_schema::Name;
 use serde_json::{Value, json};
 
-use crate::TopicRole;
-
-use crate::StaleRules;
+use crate::{StaleRules, TopicRole};
 
 /// A dead letter includes a value up to this length.
 const DEAD_VALUE_BYTES_MAX: usize = 16 << 10;
@@ -43,6 +42,8 @@ pub enum RecordKind {
     /// Also a tombstone, or an update that changes what identifies the row.
     Delete,
     Read,
+    /// A delete or tombstone for a row that only the topic has. It is already encoded.
+    Leftover,
     Notice,
     Marker,
 }
@@ -106,7 +107,9 @@ impl Record {
     pub(crate) fn fingerprint(&self) -> Option<u64> {
         match self.kind {
             RecordKind::Marker => None,
-            RecordKind::Read => Some(Fingerprint::of(&(&self.route.table, &self.key))),
+            RecordKind::Read | RecordKind::Leftover => {
+                Some(Fingerprint::of(&(&self.route.table, &self.key)))
+            }
             RecordKind::Upsert | RecordKind::Delete | RecordKind::Notice => {
                 Some(Fingerprint::of(&self.id.trim_end_matches("/tombstone")))
             }
@@ -118,7 +121,7 @@ impl Record {
         let reason = match self.kind {
             RecordKind::Notice | RecordKind::Marker => return None,
             RecordKind::Read | RecordKind::Upsert => StaleReason::Rejected,
-            RecordKind::Delete => StaleReason::Skipped,
+            RecordKind::Delete | RecordKind::Leftover => StaleReason::Skipped,
         };
         let tables = TableSet::Table(Name::clone(&self.route.table));
         (!rules.omits(&tables, reason)).then_some(DeliveryChange::Stale {
@@ -177,6 +180,17 @@ impl Record {
             .and(key.get("payload"))
             .unwrap_or(&key)
             .to_string()
+    }
+}
+
+impl RecordKind {
+    pub(crate) fn of(change: ChangeKind) -> RecordKind {
+        match change {
+            ChangeKind::Upsert => RecordKind::Upsert,
+            ChangeKind::Delete => RecordKind::Delete,
+            ChangeKind::Read => RecordKind::Read,
+            ChangeKind::Notice => RecordKind::Notice,
+        }
     }
 }
 

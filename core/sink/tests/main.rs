@@ -1,5 +1,6 @@
 //! Tests sinks through their workers.
 
+mod comparison;
 mod records;
 mod support;
 mod tables;

@@ -37,6 +37,8 @@ pub enum Input {
     /// A `Fence` or `Send` takes too long, for this reason.
     Stalled(String),
     Sent(Outcome),
+    /// Instead of `Sent`, if the batch has succeeded without this many rows, which the topic already had.
+    SentWithout(usize),
     /// Instead of `Sent`, if a transaction has failed and its producer is gone. Unless a record was
     /// rejected, the transaction may have committed.
     Disconnected((usize, Failure)),

@@ -34,7 +34,9 @@ impl OrderCheck {
     pub fn input(&mut self, input: &Input, now_ms: u64) {
         match input {
             Input::Observed(Some(observed)) => self.is_held = observed.sink.holder.is_some(),
-            Input::Sent(_) | Input::Disconnected(_) => self.is_sending_unfenced = false,
+            Input::Sent(_) | Input::SentWithout(_) | Input::Disconnected(_) => {
+                self.is_sending_unfenced = false
+            }
             Input::Fenced(Ok(_)) => {
                 self.renewed_ms = None;
                 self.outstanding = None;

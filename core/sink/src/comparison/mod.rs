@@ -1,0 +1,356 @@
+//! Compares a table with the last record of each key in its Kafka topic.
+//!
+//! ```text
+//! 1. load     the whole topic, into an index of keys and row hashes
+//! 2. filter   the table's rows and changes, which removes the rows that the topic has
+//! 3. sweep    the topic again, for the records of keys that step 2 has not seen
+//! ```
+//!
+//! It sees records as Kafka stores them, so it comes after the Avro encoder.
+
+mod index;
+mod message;
+mod partitioner;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use kingbus_api::sink_tables::{DifferenceKind, KeyDifference, TopicDifferences};
+use kingbus_schema::Name;
+
+pub use self::index::Scratch;
+use self::index::{Digest, Entry, Index, Writer};
+pub use self::message::{Codec, JsonCodec, Stamp};
+use self::message::{Meaning, key_format, key_text};
+use self::partitioner::partition_of;
+use crate::worker::Input;
+use crate::{Partition, Record, RecordKind};
+
+/// The header with the ID of the sink that has written a record.
+pub const SINK_HEADER: &str = "kingbus.sink";
+const EXAMPLES_MAX: usize = 10;
+
+#[derive(Clone, Debug)]
+pub struct Request {
+    pub table: Arc<Name>,
+    pub topic: String,
+    pub sink_id: u64,
+    pub purpose: Purpose,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Purpose {
+    /// A row that another producer has written is sent again, so that the sink may delete it later.
+    Repair,
+    /// An operator has asked for all rows.
+    Snapshot,
+    Verification,
+}
+
+/// A committed record.
+#[derive(Clone, Debug, Default)]
+pub struct TopicRecord {
+    pub partition: i32,
+    pub offset: i64,
+    pub key: Bytes,
+    pub value: Bytes,
+    /// The value of [`SINK_HEADER`].
+    pub sink: Option<Bytes>,
+    /// Whether it has the ID that all of kingbus's records have.
+    pub has_id: bool,
+}
+
+/// The encoded delete of a row that only the topic has.
+#[derive(Clone, Debug)]
+pub struct Leftover {
+    pub key: Bytes,
+    pub value: Bytes,
+}
+
+/// The result of a part of the sweep.
+#[derive(Clone, Debug)]
+pub enum Swept {
+    Leftovers(Vec<Leftover>),
+    Done(TopicDifferences),
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error(
+        "cannot use a temporary file: {0}. Set TMPDIR to a directory with 100 bytes free for each key"
+    )]
+    Scratch(#[from] io::Error),
+    #[error("its rows, or earlier records in its topic, have no key")]
+    NoKey,
+    #[error("its topic has lost records during the comparison")]
+    Changed,
+}
+
+pub struct Comparison {
+    request: Request,
+    sink: Bytes,
+    partitions: u32,
+    salt: u64,
+    index: Index,
+    /// The entries that are leftovers so far, or that the sweep has yet to find.
+    leftovers: u64,
+    /// The offset of each partition's last end marker, at which a consumer may have deleted earlier rows.
+    end_markers: BTreeMap<i32, i64>,
+    /// That of the latest key that the sink has sent.
+    key_format: Option<u64>,
+    differences: TopicDifferences,
+}
+
+/// The indexes that the remaining records of a batch had before it was filtered.
+#[derive(Debug)]
+pub struct Filtered {
+    kept: Vec<usize>,
+    removed: usize,
+}
+
+impl Comparison {
+    /// `salt` is random.
+    pub fn new(
+        request: Request,
+        partitions: u32,
+        salt: u64,
+        scratch: Box<dyn Scratch>,
+    ) -> Result<Comparison, Error> {
+        Ok(Comparison {
+            sink: sink_header(request.sink_id),
+            request,
+            partitions,
+            salt,
+            index: Index::new(scratch)?,
+            leftovers: 0,
+            end_markers: BTreeMap::new(),
+            key_format: None,
+            differences: TopicDifferences::default(),
+        })
+    }
+
+    /// Takes the topic's next records. Those of a partition must be in order.
+    pub fn load(&mut self, records: &[TopicRecord], codec: &dyn Codec) -> Result<(), Error> {
+        for record in records {
+            let meaning = Meaning::of(&record.value, &self.request.table, codec);
+            let writer = match &record.sink {
+                Some(sink) if *sink == self.sink => Writer::ThisSink,
+                Some(_) => Writer::OtherSink,
+                None => Writer::Unknown,
+            };
+            let may_be_row =
+                meaning.row().is_some() || meaning == Meaning::Undecodable && record.has_id;
+            let is_leftover = may_be_row && writer != Writer::OtherSink;
+            if meaning == Meaning::EndMarker {
+                self.end_markers.insert(record.partition, record.offset);
+            } else if record.key.is_empty() && is_leftover {
+                return Err(Error::NoKey);
+            }
+            let entry = Entry {
+                offset: record.offset,
+                row: meaning.row(),
+                writer,
+                is_leftover,
+            };
+            self.replace(record.partition, &record.key, |_| entry)?;
+        }
+        Ok(())
+    }
+
+    /// Takes the next records of the sink, and removes the snapshot rows that the topic has. A batch may be
+    /// repeated. After an error, the records are unchanged, and the comparison is unusable.
+    pub fn filter(
+        &mut self,
+        records: &mut Vec<Record>,
+        codec: &dyn Codec,
+    ) -> Result<Filtered, Error> {
+        let mut kept = Vec::new();
+        for (index, record) in records.iter().enumerate() {
+            if !self.is_for_topic(record) || !self.take(record, codec)? {
+                kept.push(index);
+            }
+        }
+        let ours = |record: &&Record| {
+            self.is_for_topic(record) && record.route.table == self.request.table
+        };
+        if let Some(last) = records.iter().rfind(ours) {
+            self.key_format = key_format(&last.key, codec);
+        }
+        let removed = records.len() - kept.len();
+        *records = kept.iter().map(|index| records[*index].clone()).collect();
+        Ok(Filtered { kept, removed })
+    }
+
+    /// Whether the sweep needs more of the topic. The table must have been read to its end.
+    pub fn has_leftovers(&self) -> bool {
+        self.leftovers > 0
+    }
+
+    /// Takes the topic's next records a second time, and returns the deletes that are safe to send.
+    pub fn sweep(
+        &mut self,
+        records: &[TopicRecord],
+        codec: &dyn Codec,
+        at: Stamp,
+    ) -> Result<Vec<Leftover>, Error> {
+        let mut deletes = Vec::new();
+        for record in records {
+            let slot = self
+                .index
+                .find(Digest::of(self.salt, record.partition, &record.key))?;
+            let Some(entry) = slot
+                .entry
+                .filter(|entry| entry.is_leftover && entry.offset == record.offset)
+            else {
+                continue;
+            };
+            self.leftovers -= 1;
+            self.note(DifferenceKind::Leftover, &record.key, codec);
+            match self.delete(record, entry.writer, codec, at) {
+                Ok(value) => deletes.push(Leftover {
+                    key: record.key.clone(),
+                    value,
+                }),
+                Err(reason) => {
+                    self.differences.undeletable += 1;
+                    self.differences
+                        .undeletable_reason
+                        .get_or_insert_with(|| reason.to_owned());
+                }
+            }
+        }
+        Ok(deletes)
+    }
+
+    /// Fails if the sweep has reached the end of the topic too early.
+    pub fn finish(&self) -> Result<TopicDifferences, Error> {
+        if self.has_leftovers() {
+            return Err(Error::Changed);
+        }
+        Ok(self.differences.clone())
+    }
+
+    fn is_for_topic(&self, record: &Record) -> bool {
+        record.route.topic == self.request.topic
+            && record.route.partition == Partition::ByKey
+            && record.kind != RecordKind::Leftover
+            && !record.route.is_dead_letter
+    }
+
+    /// Returns whether the record need not be sent.
+    fn take(&mut self, record: &Record, codec: &dyn Codec) -> Result<bool, Error> {
+        if record.key.is_empty() && record.route.table == self.request.table {
+            return Err(Error::NoKey);
+        }
+        let row = Meaning::of(&record.value, &self.request.table, codec).row();
+        let partition = partition_of(&record.key, self.partitions);
+        let is_read = record.kind == RecordKind::Read;
+        let marker = self.end_markers.get(&partition).copied();
+        let purpose = self.request.purpose;
+        let is_redundant = |stored: &Entry| match purpose {
+            _ if !is_read || row.is_none() || stored.row != row => false,
+            Purpose::Repair => stored.writer == Writer::ThisSink && Some(stored.offset) > marker,
+            Purpose::Snapshot => false,
+            Purpose::Verification => true,
+        };
+        let stored = self.replace(partition, &record.key, |stored| {
+            match stored.filter(is_redundant) {
+                Some(stored) => Entry {
+                    is_leftover: false,
+                    ..stored
+                },
+                None => Entry {
+                    offset: i64::MAX,
+                    // If this attempt fails, the next one must not take the row for delivered.
+                    row: row.filter(|_| !is_read),
+                    writer: Writer::ThisSink,
+                    is_leftover: false,
+                },
+            }
+        })?;
+        if is_read {
+            self.differences.rows += 1;
+            match stored.and_then(|stored| stored.row) {
+                None => self.note(DifferenceKind::Missing, &record.key, codec),
+                stored if stored != row => self.note(DifferenceKind::Different, &record.key, codec),
+                Some(_) => {}
+            }
+        }
+        Ok(stored.as_ref().is_some_and(is_redundant))
+    }
+
+    /// Changes a key's entry, and returns the old one. A key that has never had a row gets none.
+    fn replace(
+        &mut self,
+        partition: i32,
+        key: &[u8],
+        change: impl FnOnce(Option<Entry>) -> Entry,
+    ) -> io::Result<Option<Entry>> {
+        let slot = self.index.find(Digest::of(self.salt, partition, key))?;
+        let new = change(slot.entry);
+        if slot.entry.is_some() || new.row.is_some() || new.is_leftover {
+            self.index.put(&slot, new)?;
+        }
+        self.leftovers += u64::from(new.is_leftover);
+        self.leftovers -= u64::from(slot.entry.is_some_and(|old| old.is_leftover));
+        Ok(slot.entry)
+    }
+
+    /// A consumer may identify a row by its columns, so the delete of a key in an old partition or format
+    /// could remove the row that has just been sent under its new one.
+    fn delete(
+        &self,
+        record: &TopicRecord,
+        writer: Writer,
+        codec: &dyn Codec,
+        at: Stamp,
+    ) -> Result<Bytes, &'static str> {
+        if writer != Writer::ThisSink {
+            return Err("nothing proves that this sink wrote them");
+        }
+        if record.partition != partition_of(&record.key, self.partitions) {
+            return Err("they were written before partitions were added");
+        }
+        if self.key_format.is_some() && key_format(&record.key, codec) != self.key_format {
+            return Err("their keys have other columns or another schema than today's");
+        }
+        codec
+            .delete(&record.value, at)
+            .ok_or("they cannot be decoded")
+    }
+
+    fn note(&mut self, kind: DifferenceKind, key: &[u8], codec: &dyn Codec) {
+        let differences = &mut self.differences;
+        *match kind {
+            DifferenceKind::Missing => &mut differences.missing,
+            DifferenceKind::Different | DifferenceKind::Unknown => &mut differences.different,
+            DifferenceKind::Leftover => &mut differences.leftover,
+        } += 1;
+        if differences.examples.len() < EXAMPLES_MAX {
+            let key = key_text(key, codec);
+            differences.examples.push(KeyDifference { kind, key });
+        }
+    }
+}
+
+impl Filtered {
+    /// Translates the result of the remaining records. The removed ones count as acknowledged.
+    pub fn result(&self, sent: Input) -> Input {
+        let original = |index: usize| self.kept.get(index).copied().unwrap_or(0);
+        match sent {
+            Input::Sent(Ok(())) => Input::SentWithout(self.removed),
+            Input::Sent(Err((index, failure))) => Input::Sent(Err((original(index), failure))),
+            Input::Disconnected((index, failure)) => {
+                Input::Disconnected((original(index), failure))
+            }
+            _ => unreachable!("a batch was sent"),
+        }
+    }
+}
+
+/// Returns the value of [`SINK_HEADER`].
+pub(crate) fn sink_header(sink_id: u64) -> Bytes {
+    format!("{sink_id:016x}").into()
+}

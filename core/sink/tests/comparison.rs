@@ -1,0 +1,221 @@
+//! Tests which rows a comparison sends and deletes.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use kingbus_api::sink_tables::TopicDifferences;
+use kingbus_binlog::scn::Scn;
+use kingbus_sink::comparison::{
+    Comparison, JsonCodec, Purpose, Request, SINK_HEADER, Stamp, TopicRecord,
+};
+use kingbus_sink::{Partition, Record, RecordKind, Route};
+use serde_json::{Value, json};
+
+const SINK: &str = "0000000000000001";
+
+/// It has one partition.
+#[derive(Default)]
+pub(crate) struct Topic(Vec<TopicRecord>);
+
+impl Topic {
+    pub(crate) fn of<'a>(records: impl IntoIterator<Item = &'a Record>) -> Topic {
+        let mut topic = Topic::default();
+        for record in records {
+            topic.append(record.key.clone(), record.value.clone(), sink_of(record));
+        }
+        topic
+    }
+
+    pub(crate) fn sink_id(record: &Record) -> u64 {
+        let header = sink_of(record).expect("it names its sink");
+        u64::from_str_radix(str::from_utf8(&header).expect("text"), 16).expect("a number")
+    }
+
+    /// Returns the keys that it has sent, the deletes last.
+    pub(crate) fn repair(
+        &mut self,
+        request: &Request,
+        mut records: Vec<Record>,
+    ) -> (Vec<Bytes>, TopicDifferences) {
+        let mut comparison = self.load(request);
+        comparison
+            .filter(&mut records, &JsonCodec)
+            .expect("filtered");
+        let at = Stamp {
+            scn: Scn(9),
+            unix_us: 0,
+        };
+        let deletes = comparison.sweep(&self.0, &JsonCodec, at).expect("swept");
+        let upserts = records.into_iter().map(|record| (record.key, record.value));
+        let sent =
+            Vec::from_iter(upserts.chain(deletes.into_iter().map(|one| (one.key, one.value))));
+        for (key, value) in &sent {
+            self.append(
+                key.clone(),
+                value.clone(),
+                Some(format!("{:016x}", request.sink_id).into()),
+            );
+        }
+        let keys = sent.into_iter().map(|(key, _)| key).collect();
+        (
+            keys,
+            comparison.finish().expect("it has found all leftovers"),
+        )
+    }
+
+    fn load(&self, request: &Request) -> Comparison {
+        let mut comparison =
+            Comparison::new(request.clone(), 1, 0, Box::new(Vec::new())).expect("in memory");
+        comparison.load(&self.0, &JsonCodec).expect("loaded");
+        comparison
+    }
+
+    fn append(&mut self, key: Bytes, value: Bytes, sink: Option<Bytes>) {
+        let offset = self.0.len() as i64;
+        self.0.push(TopicRecord {
+            partition: 0,
+            offset,
+            key,
+            value,
+            sink,
+            has_id: true,
+        });
+    }
+}
+
+pub(crate) fn as_reads<'a>(records: impl IntoIterator<Item = &'a Record>) -> Vec<Record> {
+    let read = |record: &Record| Record {
+        kind: RecordKind::Read,
+        ..record.clone()
+    };
+    records.into_iter().map(read).collect()
+}
+
+fn sink_of(record: &Record) -> Option<Bytes> {
+    let mut headers = record.headers.as_deref()?.iter();
+    headers.find_map(|(name, value)| (*name == SINK_HEADER).then(|| value.clone()))
+}
+
+fn request(purpose: Purpose) -> Request {
+    Request {
+        table: Arc::new(("d".to_owned(), "t".to_owned())),
+        topic: "topic".to_owned(),
+        sink_id: 1,
+        purpose,
+    }
+}
+
+fn key(id: i32) -> Bytes {
+    json!({ "id": id }).to_string().into()
+}
+
+fn row(id: i32, after: Value) -> Record {
+    let Request { table, topic, .. } = request(Purpose::Repair);
+    let value = json!({ "scn": 1, "gtid": "g", "database": "d", "table": "t", "op": "insert", "after": after });
+    Record {
+        route: Arc::new(Route {
+            topic,
+            table,
+            partition: Partition::ByKey,
+            is_dead_letter: false,
+        }),
+        kind: RecordKind::Upsert,
+        scn: Scn(1),
+        id: String::new(),
+        key: key(id),
+        value: value.to_string().into(),
+        headers: Some(Arc::new([(SINK_HEADER, SINK.into())])),
+    }
+}
+
+fn v(id: i32, value: i32) -> Record {
+    row(id, json!({ "id": id, "v": value }))
+}
+
+#[test]
+fn only_differences_are_sent_and_a_delete_has_the_last_row() {
+    let mut topic = Topic::of(&[v(1, 0), v(2, 0), v(3, 0), v(3, 7), v(1, 1)]);
+    let with_new_column = row(1, json!({ "new": null, "v": 1, "id": 1 }));
+    let table = as_reads(&[with_new_column, v(2, 2), v(4, 4)]);
+    let (sent, found) = topic.repair(&request(Purpose::Repair), table.clone());
+    assert_eq!(sent, [2, 4, 3].map(key));
+    assert_eq!(
+        [found.rows, found.missing, found.different, found.leftover],
+        [3, 1, 1, 1]
+    );
+    let delete: Value = serde_json::from_slice(&topic.0.last().expect("sent").value).expect("JSON");
+    let before = json!({ "id": 3, "v": 7 });
+    assert_eq!(
+        delete,
+        json!({ "scn": 9, "database": "d", "table": "t", "op": "delete", "before": before })
+    );
+
+    assert_eq!(
+        topic
+            .repair(&request(Purpose::Repair), table.clone())
+            .0
+            .len(),
+        0
+    );
+    assert_eq!(topic.repair(&request(Purpose::Snapshot), table).0.len(), 3);
+}
+
+#[test]
+fn only_keys_that_this_sink_wrote_for_this_table_are_deleted() {
+    let mut topic = Topic::of(&[v(1, 0), v(2, 0)]);
+    topic.append(key(2), v(2, 0).value, Some("another".into()));
+    topic.append(key(3), v(3, 0).value, None);
+    topic.append(key(4), v(4, 0).value, None);
+    let other_table =
+        json!({ "database": "d", "table": "u", "op": "insert", "after": { "id": 5 } });
+    topic.append(key(5), other_table.to_string().into(), Some(SINK.into()));
+    let (sent, found) = topic.repair(&request(Purpose::Repair), as_reads(&[v(4, 0)]));
+    // Sending row 4 again makes it the sink's own.
+    assert_eq!(sent, [4, 1].map(key));
+    assert_eq!([found.leftover, found.undeletable], [2, 1]);
+}
+
+#[test]
+fn key_in_an_earlier_format_is_not_deleted() {
+    let wider = Record {
+        key: r#"{"id":1,"v":0}"#.into(),
+        ..v(1, 0)
+    };
+    let (sent, found) = Topic::of(&[v(1, 0)]).repair(&request(Purpose::Repair), as_reads([&wider]));
+    assert_eq!((sent, found.undeletable), (vec![wider.key], 1));
+}
+
+#[test]
+fn row_that_changes_during_the_read_is_no_leftover() {
+    let (sent, found) = Topic::of(&[v(1, 0)]).repair(&request(Purpose::Repair), vec![v(1, 1)]);
+    assert_eq!((sent, found.leftover), (vec![key(1)], 0));
+}
+
+#[test]
+fn repeated_batch_still_has_the_rows_that_differ() {
+    let mut comparison = Topic::of(&[v(1, 0), v(2, 0)]).load(&request(Purpose::Repair));
+    for _ in 0..2 {
+        let mut batch = as_reads(&[v(1, 0), v(2, 2)]);
+        comparison.filter(&mut batch, &JsonCodec).expect("filtered");
+        assert_eq!(
+            Vec::from_iter(batch.into_iter().map(|record| record.key)),
+            [key(2)]
+        );
+    }
+}
+
+#[test]
+fn row_that_an_end_marker_may_have_deleted_is_sent_again() {
+    let mut topic = Topic::of(&[v(1, 0)]);
+    let marker = json!({ "op": "snapshot-end", "database": "d", "table": "t" }).to_string();
+    topic.append(marker.clone().into(), marker.into(), None);
+    for count in [1, 0] {
+        assert_eq!(
+            topic
+                .repair(&request(Purpose::Repair), as_reads(&[v(1, 0)]))
+                .0
+                .len(),
+            count
+        );
+    }
+}
