@@ -19,7 +19,7 @@ const SCHEMA_BYTES_MAX: usize = 8 << 20;
 const IDS_MAX: usize = 1 << 17;
 
 const MARKER: &str = "kingbus.Marker";
-const MAGIC_BYTE: u8 = 0;
+pub(crate) const MAGIC_BYTE: u8 = 0;
 const BEFORE_SCHEMA: &[u8] = br#"{"schema":"#;
 const BEFORE_PAYLOAD: &[u8] = br#","payload":"#;
 
@@ -33,7 +33,7 @@ pub enum Part {
 pub enum Converted {
     /// In Confluent's wire format.
     Message(Vec<u8>),
-    /// A missing key, a tombstone or a dead letter.
+    /// A missing key, a tombstone, a dead letter, or a leftover's delete.
     Unchanged,
     /// Pass the schema's ID to [`Converter::set_id`], and convert again. That may need another.
     NeedsId(Registration),
@@ -75,7 +75,8 @@ impl Converter {
             Part::Key => &record.key[..],
             Part::Value => &record.value[..],
         };
-        if message.is_empty() || record.route.is_dead_letter {
+        if message.is_empty() || record.route.is_dead_letter || record.kind == RecordKind::Leftover
+        {
             return Ok(Converted::Unchanged);
         }
         let marker;

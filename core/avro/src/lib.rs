@@ -12,11 +12,13 @@
 mod connect;
 mod converter;
 mod datum;
+mod decoder;
 mod names;
 pub mod registry;
 mod schema;
 
 pub use converter::{Converted, Converter, Part};
+pub use decoder::Decoder;
 pub use schema::avro_schema;
 
 /// Why a message cannot be converted.

@@ -26,6 +26,7 @@ pub struct Registration {
 pub struct Response {
     status: u16,
     id: Option<u32>,
+    schema: Option<String>,
     error_code: Option<u64>,
     /// The status and the registry's message, as one line.
     reason: String,
@@ -58,6 +59,10 @@ impl Response {
         Response {
             status,
             id: id.and_then(|id| id.try_into().ok()),
+            schema: json["schema"]
+                .as_str()
+                .filter(|_| status == 200)
+                .map(str::to_owned),
             error_code: json["error_code"].as_u64(),
             reason,
         }
@@ -100,6 +105,14 @@ impl Response {
             )),
             _ => Failure::transient(self.unavailable()),
         })
+    }
+
+    /// Interprets the response to `GET /schemas/ids/ID`. `None` means that there is no such schema.
+    pub fn fetched(self) -> Result<Option<String>, String> {
+        if self.schema.is_some() || self.status == 404 && self.error_code.is_some() {
+            return Ok(self.schema);
+        }
+        Err(self.unavailable())
     }
 
     /// Interprets the lookup of an arbitrary schema, which tests the URL and the account and changes nothing.

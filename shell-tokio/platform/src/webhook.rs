@@ -62,15 +62,15 @@ impl WebhookClient {
         headers: &[(&str, &str)],
         body: Vec<u8>,
     ) -> Result<Response, WebhookError> {
-        self.post_below(&[], headers, body).await
+        self.call_below(&[], headers, Some(body)).await
     }
 
-    /// Like [`Self::post`], with these segments appended to the URL's path.
-    pub async fn post_below(
+    /// Like [`Self::post`], with these segments appended to the URL's path. Without a body, it is a `GET`.
+    pub async fn call_below(
         &self,
         segments: &[&str],
         headers: &[(&str, &str)],
-        body: Vec<u8>,
+        body: Option<Vec<u8>>,
     ) -> Result<Response, WebhookError> {
         let mut url = self.url.clone();
         if !segments.is_empty()
@@ -78,7 +78,10 @@ impl WebhookClient {
         {
             path.pop_if_empty().extend(segments);
         }
-        let mut request = self.client.post(url).body(body);
+        let mut request = match body {
+            Some(body) => self.client.post(url).body(body),
+            None => self.client.get(url),
+        };
         for &(name, value) in headers {
             request = request.header(name, value);
         }

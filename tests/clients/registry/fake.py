@@ -38,7 +38,17 @@ class Handler(BaseHTTPRequestHandler):
         request = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
         if self.headers["Authorization"] != AUTHORIZATION:
             return self.send_error(401)
-        status, response = respond(self.path, request["schema"])
+        self.reply(*respond(self.path, request["schema"]))
+
+    def do_GET(self) -> None:
+        if self.headers["Authorization"] != AUTHORIZATION:
+            return self.send_error(401)
+        file = directory / f"{self.path.removeprefix('/api/schemas/ids/')}.avsc"
+        if not file.exists():
+            return self.reply(404, {"error_code": 40403})
+        self.reply(200, {"schema": file.read_text("utf-8")})
+
+    def reply(self, status: int, response: object) -> None:
         body = json.dumps(response).encode()
         self.send_response(status)
         self.send_header("Content-Length", str(len(body)))

@@ -31,6 +31,8 @@ pub(super) struct AvroEncoder {
     registry: Registry,
     /// Retries do not log it again.
     last_refused: Option<Registration>,
+    /// Set if it must not register schemas. The missing ones get IDs from the highest down.
+    unregistered: Option<Vec<String>>,
 }
 
 impl AvroEncoder {
@@ -43,6 +45,7 @@ impl AvroEncoder {
                 converter: Converter::new(config),
                 registry: Registry::new(settings).await?,
                 last_refused: None,
+                unregistered: None,
             }));
         }
         for (key, value) in [
@@ -57,6 +60,28 @@ impl AvroEncoder {
             }
         }
         Ok(None)
+    }
+
+    pub(super) fn read_only(self) -> AvroEncoder {
+        AvroEncoder {
+            unregistered: Some(Vec::new()),
+            ..self
+        }
+    }
+
+    /// Returns `None` if the registry has no schema with this ID.
+    pub(super) async fn schema_of(&self, id: u32) -> Result<Option<String>, String> {
+        if let Some(schema) = self
+            .unregistered
+            .as_ref()
+            .and_then(|all| all.get((u32::MAX - id) as usize))
+        {
+            return Ok(Some(schema.clone()));
+        }
+        self.registry
+            .call(&["schemas", "ids", &id.to_string()], None)
+            .await?
+            .fetched()
     }
 
     /// Replaces keys and values. An error has the number of records that are encoded.
@@ -121,6 +146,10 @@ impl AvroEncoder {
             return Ok(id);
         }
         let Registration { subject, schema } = registration;
+        if let Some(all) = &mut self.unregistered {
+            all.push(schema.clone());
+            return Ok(u32::MAX - (all.len() - 1) as u32);
+        }
         let sink = &self.sink;
         let response = self.registry.post(registration, &["versions"]).await;
         let id = response
@@ -188,6 +217,12 @@ impl Registry {
 
     /// Posts a schema to a path below its subject.
     async fn post(&self, registration: &Registration, below: &[&str]) -> Result<Response, String> {
+        let path = [&["subjects", &registration.subject], below].concat();
+        self.call(&path, Some(registration.body())).await
+    }
+
+    /// Sends a `GET` unless there is a body.
+    async fn call(&self, path: &[&str], request: Option<Vec<u8>>) -> Result<Response, String> {
         let origin = self.client.origin();
         let no_response = |error: WebhookError| {
             format!(
@@ -195,16 +230,15 @@ impl Registry {
                  check --schema-registry and, for TLS, --registry-ca"
             )
         };
-        let path = [&["subjects", &registration.subject], below].concat();
         let mut headers = vec![("content-type", CONTENT_TYPE)];
         headers.extend(
             self.authorization
                 .as_deref()
                 .map(|value| ("authorization", value)),
         );
-        let request = registration.body();
-        let bytes_max = 2 * request.len() + EXTRA_BODY_BYTES_MAX;
-        let response = self.client.post_below(&path, &headers, request).await;
+        let bytes_max =
+            2 * request.as_ref().map_or(EXTRA_BODY_BYTES_MAX, Vec::len) + EXTRA_BODY_BYTES_MAX;
+        let response = self.client.call_below(path, &headers, request).await;
         let mut response = response.map_err(no_response)?;
         let mut body = Vec::new();
         while body.len() < bytes_max {
