@@ -48,7 +48,7 @@ impl Routing {
     }
 
     /// No two tables for which this holds have the same topic.
-    fn identifies(&self, database: &str, table: &str) -> bool {
+    pub fn identifies(&self, database: &str, table: &str) -> bool {
         let Some((head, tail)) = self.template.split_once('}') else {
             return false;
         };

@@ -26,6 +26,7 @@ mod repairs;
 pub mod requests;
 pub mod risks;
 pub mod tables;
+mod topic_watch;
 pub mod worker;
 
 pub use batch::{Batch, Failure, Outcome};
@@ -36,4 +37,5 @@ pub use config::{
 };
 pub use lease::{LEASE_MS, TRANSIT_MS_MAX};
 pub use record::{Header, Partition, Record, RecordKind, Route};
+pub use topic_watch::{TopicIdentity, TopicState};
 pub use worker::Worker;

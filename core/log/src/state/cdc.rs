@@ -163,6 +163,8 @@ pub enum Rejection {
 impl CdcChange {
     /// Returns the cluster version that it needs.
     pub fn version(&self) -> Version {
+        let is_of_topic =
+            |change: &DeliveryChange| matches!(change, DeliveryChange::SetTopic { .. });
         match self {
             CdcChange::SetQueryServer(_)
             | CdcChange::SetIndexedTables(_)
@@ -180,6 +182,9 @@ impl CdcChange {
                 | SinkChange::Release { .. }
                 | SinkChange::Rewind { .. } => Version::FOURTH,
             },
+            CdcChange::UpdateSink(_, update) if update.delivery.iter().any(is_of_topic) => {
+                Version::SIXTH
+            }
             CdcChange::UpdateSink(..) => Version::FIFTH,
         }
     }

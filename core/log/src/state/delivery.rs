@@ -1,7 +1,7 @@
 //! Defines what the cluster knows about a sink's destination besides its position. These types are
 //! stored as they are, from cluster version 5 on.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use kingbus_api::sink_tables::{StaleReason, TableSet};
 use kingbus_binlog::scn::Scn;
@@ -11,6 +11,8 @@ use super::stale_tables::{StaleTables, Sweep};
 
 /// Each epoch has this many numbers to itself, starting at its [`Delivery::sequence`].
 pub const SEQUENCE_STEP: u64 = 1_000_000;
+/// A sink notices changes to this many topics.
+pub const TOPICS_MAX: usize = 1_000;
 const SKIPPED_MAX: usize = 128;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,6 +39,10 @@ pub struct Delivery {
     pub dead_letter: Option<String>,
     /// Set while Kafka may have a later position of an exactly-once sink than the stored one.
     pub in_doubt: Option<InDoubt>,
+    /// The fingerprints of each topic's name, and of its ID and partition count. Cluster version 6 stores
+    /// them separately.
+    #[serde(skip)]
+    pub topics: BTreeMap<u32, u32>,
 }
 
 /// The result of the last attempt to fence a sink's earlier Kafka producers.
@@ -103,6 +109,11 @@ pub enum DeliveryChange {
     SetFencing(Fencing),
     SetDeadLetter(Option<String>),
     SetInDoubtAfter(Option<CommitId>),
+    /// From cluster version 6 on.
+    SetTopic {
+        name: u32,
+        identity: Option<u32>,
+    },
 }
 
 impl Fencing {
@@ -160,6 +171,11 @@ impl Delivery {
                     has_later_marks: false,
                     is_renumbered: false,
                 });
+            }
+            DeliveryChange::SetTopic { name, identity } => {
+                self.topics.remove(&name);
+                self.topics
+                    .extend(identity.map(|identity| (name, identity)));
             }
         }
     }

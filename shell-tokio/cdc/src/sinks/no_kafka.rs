@@ -5,10 +5,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use kingbus_api::doctor::Diagnosis;
 use kingbus_base::invalid::InvalidValue;
+use kingbus_sink::comparison::{Request, TopicRecord};
 use kingbus_sink::needs::Needs;
 use kingbus_sink::worker::{FenceError, Input};
-use kingbus_sink::{Batch, Config};
-use tokio::sync::watch;
+use kingbus_sink::{Batch, Config, TopicState};
+use tokio::sync::{mpsc, watch};
 
 use super::error::SinkError;
 
@@ -35,6 +36,22 @@ impl Kafka {
     }
 
     pub(super) async fn send(&self, _: Batch, _: &watch::Sender<String>) -> Input {
+        match *self {}
+    }
+
+    pub(super) fn take_topic_states(&mut self) -> Option<mpsc::Receiver<TopicState>> {
+        match *self {}
+    }
+
+    pub(super) async fn open_topic(&self, _: &Request) -> Result<u32, String> {
+        match *self {}
+    }
+
+    pub(super) async fn read_topic(&self) -> Result<Vec<TopicRecord>, String> {
+        match *self {}
+    }
+
+    pub(super) async fn close_topic(&self) {
         match *self {}
     }
 

@@ -56,6 +56,7 @@ impl Command {
             Command::Cdc { by, number, change } => match change.version() {
                 Version::FOURTH => fourth(v4::Command::Cdc { by, number, change }),
                 Version::FIFTH => fifth(v5::Command::Cdc { by, number, change }),
+                Version::SIXTH => tagged(Version::SIXTH, v6::Command::Cdc { by, number, change }),
                 Version(other) => unreachable!("version {other} has no format for this change"),
             },
             Command::Registry { by, number, change } => match change.version() {

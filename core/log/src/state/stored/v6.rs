@@ -14,6 +14,7 @@ use super::{v2, v5};
 use crate::state::applied::Applied;
 use crate::state::base::Base;
 use crate::state::catalog;
+use crate::state::cdc::CdcChange;
 use crate::state::failover_state::{FailoverChange, PolicyUpdate, Server};
 use crate::state::safeguards::{Quarantine, SafeguardChange, Safeguards};
 use crate::state::stale_tables::EarlierReasons;
@@ -32,6 +33,7 @@ enum Field {
     DifferingTables(BTreeMap<Server, BTreeSet<String>>),
     HeldBack(BTreeSet<Server>),
     EarlierReasons(BTreeMap<String, EarlierReasons>),
+    SinkTopics(BTreeMap<String, BTreeMap<u32, u32>>),
 }
 
 /// What a state and its base have in addition to version 2.
@@ -62,6 +64,11 @@ pub enum Command {
         number: u64,
         update: PolicyUpdate,
     },
+    Cdc {
+        by: u64,
+        number: u64,
+        change: Box<CdcChange>,
+    },
 }
 
 impl Field {
@@ -77,7 +84,8 @@ impl Field {
             | Field::Unchecked(_)
             | Field::DifferingTables(_)
             | Field::HeldBack(_)
-            | Field::EarlierReasons(_) => Version::SIXTH,
+            | Field::EarlierReasons(_)
+            | Field::SinkTopics(_) => Version::SIXTH,
         }
     }
 
@@ -94,6 +102,10 @@ impl Field {
             held_back,
         } = applied.catalog.safeguards.clone();
         let reasons = applied.catalog.cdc.earlier_reasons();
+        let deliveries = applied.catalog.cdc.deliveries.iter();
+        let mut topics =
+            BTreeMap::from_iter(deliveries.map(|(sink, one)| (sink.clone(), one.topics.clone())));
+        topics.retain(|_, topics| !topics.is_empty());
         let fields = [
             (expected_voters > 0).then_some(Field::ExpectedVoters(expected_voters)),
             (!maintenance.is_empty()).then_some(Field::Maintenance(maintenance)),
@@ -105,6 +117,7 @@ impl Field {
             (!differing_tables.is_empty()).then_some(Field::DifferingTables(differing_tables)),
             (!held_back.is_empty()).then_some(Field::HeldBack(held_back)),
             (!reasons.is_empty()).then_some(Field::EarlierReasons(reasons)),
+            (!topics.is_empty()).then_some(Field::SinkTopics(topics)),
         ];
         let fields: Vec<Field> = fields.into_iter().flatten().collect();
         assert!(
@@ -129,6 +142,11 @@ impl Field {
             Field::DifferingTables(servers) => safeguards.differing_tables = servers,
             Field::HeldBack(servers) => safeguards.held_back = servers,
             Field::EarlierReasons(reasons) => applied.catalog.cdc.set_earlier_reasons(reasons),
+            Field::SinkTopics(mut topics) => {
+                for (sink, delivery) in &mut applied.catalog.cdc.deliveries {
+                    delivery.topics = topics.remove(sink).unwrap_or_default();
+                }
+            }
         }
     }
 }
@@ -209,6 +227,7 @@ impl From<Command> for catalog::Command {
                 let change = FailoverChange::UpdatePolicy(update);
                 catalog::Command::ChangeFailover { by, number, change }
             }
+            Command::Cdc { by, number, change } => catalog::Command::Cdc { by, number, change },
         }
     }
 }

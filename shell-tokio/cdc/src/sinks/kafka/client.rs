@@ -41,6 +41,11 @@ pub(super) struct Connector {
 
 pub(super) struct Producer(Queue);
 
+pub(super) enum Isolation {
+    Committed,
+    Uncommitted,
+}
+
 /// Collects what the library reports about one client.
 pub(super) struct Callbacks {
     connector: Arc<Connector>,
@@ -97,17 +102,28 @@ impl Connector {
         Ok(producer)
     }
 
-    /// Returns a consumer of committed records, which needs no privileges on a group.
-    pub(super) fn consumer(self: &Arc<Self>) -> Result<BaseConsumer<Callbacks>, Error> {
+    /// Returns a consumer that needs no privileges on a group.
+    pub(super) fn consumer(
+        self: &Arc<Self>,
+        isolation: Isolation,
+    ) -> Result<BaseConsumer<Callbacks>, Error> {
+        let level = match isolation {
+            Isolation::Committed => "read_committed",
+            Isolation::Uncommitted => "read_uncommitted",
+        };
         self.create(&[
             // The library insists on a group, although it never joins it.
             ("group.id", &self.transactional_id),
-            ("isolation.level", "read_committed"),
+            ("isolation.level", level),
+            ("allow.auto.create.topics", "false"),
+            ("enable.partition.eof", "true"),
             ("enable.auto.commit", "false"),
             ("auto.offset.reset", "earliest"),
             ("fetch.wait.max.ms", "50"),
-            ("fetch.queue.backoff.ms", "10"),
+            ("fetch.queue.backoff.ms", "2"),
             ("queued.max.messages.kbytes", "4096"),
+            // The library decompresses a whole response at once.
+            ("max.partition.fetch.bytes", "262144"),
         ])
         .map_err(setup_failed)
     }

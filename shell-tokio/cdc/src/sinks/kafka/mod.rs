@@ -7,8 +7,10 @@ mod native;
 mod oauth;
 mod positions;
 mod queue;
+mod reader;
 mod session;
 mod topics;
+mod watch;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -20,10 +22,11 @@ use bytes::Bytes;
 use kingbus_api::doctor::Diagnosis;
 use kingbus_base::invalid::InvalidValue;
 use kingbus_platform::config::user_input;
+use kingbus_sink::comparison::{Request, TopicRecord};
 use kingbus_sink::needs::Needs;
 use kingbus_sink::worker::{FenceError, Input};
-use kingbus_sink::{Batch, Config};
-use tokio::sync::{oneshot, watch};
+use kingbus_sink::{Batch, Config, TopicState};
+use tokio::sync::{mpsc::Receiver, oneshot, watch::Sender};
 use tokio::time::timeout;
 
 use self::client::Connector;
@@ -38,6 +41,8 @@ const STALL: Duration = Duration::from_secs(5);
 /// How often an idle sink checks whether its OAuth token is about to expire.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 
+const TOPIC_REPORTS_MAX: usize = 1_024;
+
 static OPEN: AtomicUsize = AtomicUsize::new(0);
 
 type Call = Box<dyn FnOnce(&mut Session) + Send>;
@@ -47,6 +52,7 @@ pub(super) struct Kafka {
     connector: Arc<Connector>,
     /// Has at most an abandoned call, and the one that closes the session.
     calls: mpsc::Sender<Call>,
+    topic_states: Option<Receiver<TopicState>>,
 }
 
 impl Kafka {
@@ -54,9 +60,10 @@ impl Kafka {
         let tokens = TokenSource::new(&config.settings).await?;
         let connector = Arc::new(Connector::new(config, sink_id, tokens));
         let (calls, received) = mpsc::channel::<Call>();
+        let (reports, topic_states) = tokio::sync::mpsc::channel(TOPIC_REPORTS_MAX);
         let shared = connector.clone();
         let serve = move || {
-            let mut session = Session::new(shared);
+            let mut session = Session::new(shared, reports);
             loop {
                 match received.recv_timeout(IDLE_INTERVAL) {
                     Ok(call) => call(&mut session),
@@ -70,7 +77,32 @@ impl Kafka {
             .spawn(serve)
             .map_err(SinkError::Thread)?;
         OPEN.fetch_add(1, Ordering::Relaxed);
-        Ok(Kafka { connector, calls })
+        Ok(Kafka {
+            connector,
+            calls,
+            topic_states: Some(topic_states),
+        })
+    }
+
+    pub(super) fn take_topic_states(&mut self) -> Option<Receiver<TopicState>> {
+        self.topic_states.take()
+    }
+
+    /// Starts to read a topic back, and returns the number of its partitions.
+    pub(super) async fn open_topic(&self, request: &Request) -> Result<u32, String> {
+        let request = request.clone();
+        let opened = self.call(None, |session| session.open_topic(request)).await;
+        opened.map_err(|error| error.to_string())
+    }
+
+    /// Returns its next records, or none at its end. The call after that starts again.
+    pub(super) async fn read_topic(&self) -> Result<Vec<TopicRecord>, String> {
+        let page = self.call(None, Session::read_topic).await;
+        page.map_err(|error| error.to_string())
+    }
+
+    pub(super) async fn close_topic(&self) {
+        self.call(None, Session::close_topic).await;
     }
 
     /// Has the library validate the properties and certificates. It does not connect.
@@ -85,14 +117,11 @@ impl Kafka {
             .await
     }
 
-    pub(super) async fn fence(
-        &self,
-        stalls: &watch::Sender<String>,
-    ) -> Result<Option<Bytes>, FenceError> {
+    pub(super) async fn fence(&self, stalls: &Sender<String>) -> Result<Option<Bytes>, FenceError> {
         self.call(Some(stalls), Session::fence).await
     }
 
-    pub(super) async fn send(&self, batch: Batch, stalls: &watch::Sender<String>) -> Input {
+    pub(super) async fn send(&self, batch: Batch, stalls: &Sender<String>) -> Input {
         let send = move |session: &mut Session| match session.send(&batch) {
             Err(failure) if batch.is_transaction && !session.has_producer() => {
                 Input::Disconnected(failure)
@@ -110,7 +139,7 @@ impl Kafka {
 
     async fn call<T: Send + 'static>(
         &self,
-        stalls: Option<&watch::Sender<String>>,
+        stalls: Option<&Sender<String>>,
         call: impl FnOnce(&mut Session) -> T + Send + 'static,
     ) -> T {
         let (reply, mut result) = oneshot::channel();

@@ -6,7 +6,7 @@ use std::ffi::{CStr, CString, c_char};
 use std::ptr::null_mut;
 use std::time::Duration;
 
-use kingbus_sink::Properties;
+use kingbus_sink::{Properties, TopicIdentity};
 use rdkafka::ClientContext;
 use rdkafka::bindings::*;
 use rdkafka::error::RDKafkaErrorCode as Code;
@@ -16,8 +16,9 @@ use super::error::Error;
 /// A client's handle, which is valid for as long as the client is borrowed.
 pub(super) struct Native<'a>(&'a rdkafka::client::NativeClient);
 
-/// Both are true if the broker does not say.
-pub(super) struct TopicAccess {
+pub(super) struct TopicDescription {
+    pub(super) identity: TopicIdentity,
+    /// Both are true if the broker does not say.
     pub(super) may_write: bool,
     pub(super) may_read: bool,
 }
@@ -85,7 +86,7 @@ impl<'a> Native<'a> {
         &self,
         name: &str,
         timeout: Duration,
-    ) -> Result<TopicAccess, Error> {
+    ) -> Result<TopicDescription, Error> {
         let name = c_string(name);
         // SAFETY: the request copies its arguments. The results belong to `event`, which outlives their use.
         unsafe {
@@ -106,7 +107,18 @@ impl<'a> Native<'a> {
                 rd_kafka_TopicDescription_authorized_operations(topic, len).cast::<u32>()
             });
             let may = |operation| allowed.is_empty() || allowed.contains(&(operation as u32));
-            Ok(TopicAccess {
+            let id = rd_kafka_TopicDescription_topic_id(topic);
+            let [high, low] = [
+                rd_kafka_Uuid_most_significant_bits(id),
+                rd_kafka_Uuid_least_significant_bits(id),
+            ]
+            .map(|bits| u128::from(bits.cast_unsigned()));
+            let partitions = list(|len| rd_kafka_TopicDescription_partitions(topic, len));
+            Ok(TopicDescription {
+                identity: TopicIdentity {
+                    id: high << 64 | low,
+                    partitions: partitions.len() as u32,
+                },
                 may_write: may(rd_kafka_AclOperation_t::RD_KAFKA_ACL_OPERATION_WRITE),
                 may_read: may(rd_kafka_AclOperation_t::RD_KAFKA_ACL_OPERATION_READ),
             })

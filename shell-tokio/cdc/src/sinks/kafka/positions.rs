@@ -11,7 +11,7 @@ use rdkafka::consumer::{BaseConsumer, Consumer as _};
 use rdkafka::error::RDKafkaErrorCode as Code;
 use rdkafka::{Message as _, Offset, TopicPartitionList};
 
-use super::client::{Callbacks, Producer, REQUEST_TIMEOUT, STEP};
+use super::client::{Callbacks, Isolation, Producer, REQUEST_TIMEOUT, STEP};
 use super::error::Error;
 use super::native::Native;
 use super::queue::Message;
@@ -72,7 +72,7 @@ fn commit_barrier(producer: &Producer) -> Result<String, Error> {
 
 fn search(topic: &Topic<'_>) -> Result<Option<Bytes>, Error> {
     let connector = topic.producer.connector();
-    let consumer = connector.consumer()?;
+    let consumer = connector.consumer(Isolation::Committed)?;
     connector.keep_alive(&Native::of(consumer.client()))?;
     let (first, end) = consumer.fetch_watermarks(topic.name, 0, REQUEST_TIMEOUT)?;
     let barrier = commit_barrier(topic.producer)?;

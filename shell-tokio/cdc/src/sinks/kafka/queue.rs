@@ -19,7 +19,7 @@ use super::error::Error;
 use super::native::{Owned, c_string, ms};
 
 /// The header with a record's ID.
-const ID_HEADER: &str = "kingbus.id";
+pub(super) const ID_HEADER: &str = "kingbus.id";
 const TOPICS_MAX: usize = 10_000;
 
 /// The fields must be dropped in this order.

@@ -1,18 +1,22 @@
-//! Fences a sink's earlier producers, and sends its batches. Every call blocks.
+//! Fences a sink's earlier producers, sends its batches, and reads a topic back. Every call blocks.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use kingbus_sink::comparison::{Request, TopicRecord};
 use kingbus_sink::worker::FenceError;
-use kingbus_sink::{Batch, Failure, Guarantee, Outcome, Partition, Record};
+use kingbus_sink::{Batch, Failure, Guarantee, Outcome, Partition, Record, TopicState};
+use tokio::sync::mpsc;
 
 use super::client::{Connector, FailedRecords, Producer};
 use super::error::Error;
 use super::positions;
 use super::queue::Message;
+use super::reader::TopicReader;
 use super::topics::Topic;
+use super::watch::Watch;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(40);
 /// Enough for a cluster's first transaction, for which it creates its transaction log.
@@ -24,14 +28,20 @@ pub(super) struct Session {
     connector: Arc<Connector>,
     producer: Option<Producer>,
     prepared_topics: HashSet<String>,
+    reports: mpsc::Sender<TopicState>,
+    watch: Watch,
+    reader: Option<TopicReader>,
 }
 
 impl Session {
-    pub(super) fn new(connector: Arc<Connector>) -> Session {
+    pub(super) fn new(connector: Arc<Connector>, reports: mpsc::Sender<TopicState>) -> Session {
         Session {
             connector,
             producer: None,
             prepared_topics: HashSet::new(),
+            watch: Watch::new(reports.clone()),
+            reports,
+            reader: None,
         }
     }
 
@@ -44,9 +54,47 @@ impl Session {
             // The next batch reports the error.
             let _ = producer.keep_alive();
         }
+        self.check_next_topic();
+    }
+
+    /// Returns the number of its partitions.
+    pub(super) fn open_topic(&mut self, request: Request) -> Result<u32, Error> {
+        self.reader = None;
+        let reader = self
+            .reader
+            .insert(TopicReader::open(&self.connector, &request.topic)?);
+        // The producer must know the same partitions as the comparison.
+        self.prepared_topics.remove(&request.topic);
+        let identity = reader.identity;
+        // If this is dropped, the watch reports it after the next write.
+        let _ = self.reports.try_send(TopicState {
+            name: request.topic,
+            table: request.table,
+            identity,
+        });
+        Ok(identity.map_or(0, |topic| topic.partitions))
+    }
+
+    pub(super) fn read_topic(&mut self) -> Result<Vec<TopicRecord>, Error> {
+        self.reader.as_mut().expect("it was opened").next_page()
+    }
+
+    pub(super) fn close_topic(&mut self) {
+        self.reader = None;
+    }
+
+    fn check_next_topic(&mut self) {
+        if let Some(changed) = self
+            .producer
+            .as_ref()
+            .and_then(|producer| self.watch.check_next(producer))
+        {
+            self.prepared_topics.remove(&changed);
+        }
     }
 
     pub(super) fn disconnect(&mut self) {
+        self.reader = None;
         self.producer = None;
     }
 
@@ -66,6 +114,7 @@ impl Session {
     }
 
     pub(super) fn send(&mut self, batch: &Batch) -> Outcome {
+        self.check_next_topic();
         let outcome = self.prepare_and_deliver(batch);
         if outcome.is_err() {
             self.producer
@@ -126,6 +175,7 @@ impl Session {
                     .prepare()
                     .map_err(|error| (index, error.into_failure()))?;
                 self.prepared_topics.insert(record.route.topic.clone());
+                self.watch.add(producer, record);
             }
         }
         Ok(())

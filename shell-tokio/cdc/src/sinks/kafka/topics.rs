@@ -3,7 +3,7 @@
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use kingbus_sink::TopicRole;
+use kingbus_sink::{TopicIdentity, TopicRole};
 use rdkafka::error::RDKafkaErrorCode as Code;
 
 use super::client::{Producer, REQUEST_TIMEOUT};
@@ -37,6 +37,11 @@ impl Topic<'_> {
 
     /// Fails if the account lacks a privilege on it.
     pub(super) fn exists(&self) -> Result<bool, Error> {
+        Ok(self.identity()?.is_some())
+    }
+
+    /// Returns `None` if it does not exist.
+    pub(super) fn identity(&self) -> Result<Option<TopicIdentity>, Error> {
         self.producer.keep_alive()?;
         match self
             .producer
@@ -45,10 +50,10 @@ impl Topic<'_> {
             Ok(access)
                 if access.may_write && (access.may_read || self.role != TopicRole::Position) =>
             {
-                Ok(true)
+                Ok(Some(access.identity))
             }
             Ok(_) => Err(self.explain(Code::TopicAuthorizationFailed.into())),
-            Err(error) if error.code == Code::UnknownTopicOrPartition => Ok(false),
+            Err(error) if error.code == Code::UnknownTopicOrPartition => Ok(None),
             Err(error) => Err(self.explain(error)),
         }
     }
