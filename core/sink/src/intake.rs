@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kingbus_api::sink_tables::{StaleReason, TableSet};
-use kingbus_api::stream_position::StreamPosition;
+use kingbus_api::stream_position::{Progress, StreamPosition};
 use kingbus_base::fingerprint::Fingerprint;
 use kingbus_base::version::Version;
 use kingbus_binlog::gtid::Uuid;
@@ -14,10 +14,11 @@ use kingbus_cdc::event::{Change, ChangeKind, Defect, Event};
 use kingbus_log::state::delivery::{Delivery, DeliveryChange};
 use kingbus_schema::Name;
 
+use crate::comparison::{Leftover, SINK_HEADER, Swept, sink_header};
 use crate::outbox::{Advance, Outbox};
 use crate::reads::Reads;
 use crate::record::Header;
-use crate::worker::End;
+use crate::worker::{Assignment, End};
 use crate::{Config, OnStale, Partition, Record, RecordKind, Route};
 
 /// The cache of routes is emptied at this size.
@@ -35,6 +36,8 @@ pub(crate) struct Intake {
     lines: u64,
     /// The number of unfinished snapshot jobs.
     jobs: usize,
+    /// The boundary whose milestones wait for a comparison, with its progress if that has changed.
+    boundary: Option<Option<Box<Progress>>>,
     /// The stream's latest warning.
     warning: Option<String>,
     snapshot_delay: Option<String>,
@@ -42,9 +45,15 @@ pub(crate) struct Intake {
 }
 
 impl Intake {
-    pub(crate) fn new(config: Arc<Config>, position: &StreamPosition, reads: Reads) -> Intake {
+    pub(crate) fn new(config: Arc<Config>, claimed: &Assignment, reads: Reads) -> Intake {
+        let position = &claimed.position;
+        let mut headers = context_headers(&config, position);
+        if config.policy.names_sink {
+            headers.push((SINK_HEADER, sink_header(claimed.sink_id())));
+        }
         Intake {
-            headers: context_headers(&config, position),
+            headers: (!headers.is_empty()).then(|| headers.into()),
+            boundary: None,
             config,
             reads,
             routes: BTreeMap::new(),
@@ -64,13 +73,26 @@ impl Intake {
         self.jobs
     }
 
+    pub(crate) fn reads(&mut self) -> &mut Reads {
+        &mut self.reads
+    }
+
+    /// Whether it takes no events until a topic has been loaded or swept.
+    pub(crate) fn is_waiting(&self) -> bool {
+        self.boundary.is_some()
+    }
+
     /// Until marks can be stored, the latest one is a warning.
     pub(crate) fn warning(&self, cluster_version: Version) -> Option<String> {
         match &self.last_mark {
             Some((tables, reason)) if cluster_version < Version::FIFTH => {
                 Some(format!("{tables} is stale because {}", reason.text()))
             }
-            Some(_) | None => self.snapshot_delay.clone().or_else(|| self.warning.clone()),
+            Some(_) | None => self
+                .snapshot_delay
+                .clone()
+                .or_else(|| self.reads.warning())
+                .or_else(|| self.warning.clone()),
         }
     }
 
@@ -78,11 +100,11 @@ impl Intake {
     pub(crate) fn take(
         &mut self,
         event: Event,
-        stored: &Delivery,
+        stored: &Assignment,
         outbox: &mut Outbox,
     ) -> Result<(), End> {
         match event {
-            Event::Change(change) => self.change(change, stored, outbox)?,
+            Event::Change(change) => self.change(change, &stored.delivery, outbox)?,
             Event::Boundary {
                 scn,
                 progress,
@@ -97,12 +119,9 @@ impl Intake {
                     self.jobs = progress.jobs.len();
                     self.snapshot_delay = None;
                 }
-                let changes = self.reads.take(milestones, self.scn, stored, outbox)?;
-                outbox.push_advance(Advance {
-                    is_boundary: true,
-                    progress,
-                    ..self.advance(changes)
-                });
+                self.reads.queue(milestones)?;
+                self.boundary = Some(progress);
+                self.resume(stored, outbox);
             }
             Event::Stale {
                 scn,
@@ -120,7 +139,7 @@ impl Intake {
                 } else {
                     Fingerprint::of(&scn)
                 };
-                if !stored.skipped.contains(&obstacle)
+                if !stored.delivery.skipped.contains(&obstacle)
                     && self
                         .config
                         .policy
@@ -145,6 +164,63 @@ impl Intake {
             Event::Failed(refusal) => return Err(refusal.into()),
         }
         Ok(())
+    }
+
+    /// Continues with the current boundary. Its progress is stored only with the results of all milestones.
+    pub(crate) fn resume(&mut self, stored: &Assignment, outbox: &mut Outbox) {
+        if !self.is_waiting() {
+            return;
+        }
+        let changes = self.reads.take(self.scn, stored, outbox);
+        let progress = self.boundary.take_if(|_| changes.is_some()).flatten();
+        outbox.push_advance(Advance {
+            is_boundary: true,
+            progress,
+            ..self.advance(changes.unwrap_or_default())
+        });
+    }
+
+    pub(crate) fn swept(
+        &mut self,
+        result: Result<Swept, String>,
+        stored: &Delivery,
+        outbox: &mut Outbox,
+    ) {
+        let leftovers = match result {
+            Ok(Swept::Leftovers(leftovers)) => leftovers,
+            Ok(Swept::Done(differences)) => {
+                return self.reads.end_comparison(Ok(differences), self.scn, stored);
+            }
+            Err(reason) => return self.reads.end_comparison(Err(reason), self.scn, stored),
+        };
+        self.reads.read_back.continue_sweep();
+        let table = self
+            .reads
+            .read_back
+            .table()
+            .expect("it is being swept")
+            .clone();
+        let route = self.route(table);
+        for Leftover { key, value } in leftovers {
+            let record = Record {
+                id: format!(
+                    "{}/leftover/{:016x}",
+                    self.scn,
+                    self.reads.row_hash(&route, &key)
+                ),
+                route: route.clone(),
+                kind: RecordKind::Leftover,
+                scn: self.scn,
+                key,
+                value,
+                headers: self.headers.clone(),
+            };
+            self.push(record, outbox);
+            outbox.push_advance(Advance {
+                is_boundary: true,
+                ..self.advance(Vec::new())
+            });
+        }
     }
 
     fn change(
@@ -226,14 +302,11 @@ impl Intake {
             value,
             ..
         } = change;
-        let (kind, route) = match change.kind {
-            ChangeKind::Upsert => (RecordKind::Upsert, self.route(table)),
-            ChangeKind::Delete => (RecordKind::Delete, self.route(table)),
-            ChangeKind::Read => (RecordKind::Read, self.route(table)),
-            ChangeKind::Notice => (
-                RecordKind::Notice,
-                self.config.route(table, Partition::First),
-            ),
+        let kind = RecordKind::of(change.kind);
+        let route = if kind == RecordKind::Notice {
+            self.config.route(table, Partition::First)
+        } else {
+            self.route(table)
         };
         if key.is_empty() {
             self.reads.note_keyless_row(&route.table);
@@ -264,12 +337,18 @@ impl Intake {
             value,
             headers,
         };
+        self.push(record, outbox);
+    }
+
+    /// Adds a delete's tombstone.
+    fn push(&self, record: Record, outbox: &mut Outbox) {
+        let is_delete = matches!(record.kind, RecordKind::Delete | RecordKind::Leftover);
         let has_tombstones = self
             .config
             .topics
             .as_ref()
             .is_some_and(|topics| topics.has_tombstones);
-        if has_tombstones && kind == RecordKind::Delete && !record.key.is_empty() {
+        if has_tombstones && is_delete && !record.key.is_empty() {
             outbox.push(record.clone());
             outbox.push(Record {
                 id: format!("{}/tombstone", record.id),
@@ -297,11 +376,13 @@ impl Intake {
             return;
         }
         self.last_mark = Some((tables.clone(), reason));
-        outbox.push_advance(self.advance(vec![DeliveryChange::Stale {
+        let mark = DeliveryChange::Stale {
             tables,
             reason,
             scn,
-        }]));
+        };
+        self.reads.note_mark(&mark);
+        outbox.push_advance(self.advance(vec![mark]));
     }
 
     fn advance(&self, changes: Vec<DeliveryChange>) -> Advance {
@@ -316,13 +397,13 @@ impl Intake {
 }
 
 /// Returns the headers with which Debezium identifies its task. A run is identified by where it starts.
-fn context_headers(config: &Config, position: &StreamPosition) -> Option<Arc<[Header]>> {
+fn context_headers(config: &Config, position: &StreamPosition) -> Vec<Header> {
     if config.settings.debezium_compatible != Some(true) {
-        return None;
+        return Vec::new();
     }
     let run = u128::from(Fingerprint::of(&config.name)) << 64 | u128::from(position.scn.0);
     let name = config.stream.server_name().to_owned();
-    Some(Arc::new([
+    vec![
         ("__debezium.context.connectorLogicalName", name.into()),
         ("__debezium.context.taskId", "0".into()),
         ("__debezium.context.connectorName", "mysql".into()),
@@ -330,5 +411,5 @@ fn context_headers(config: &Config, position: &StreamPosition) -> Option<Arc<[He
             "__debezium.context.runId",
             Uuid(run.to_be_bytes()).to_string().into(),
         ),
-    ]))
+    ]
 }

@@ -20,6 +20,7 @@ mod lease;
 pub mod needs;
 mod outbox;
 mod position_record;
+mod read_back;
 mod reads;
 mod record;
 mod repairs;

@@ -172,7 +172,28 @@ pub fn acknowledge(stored: &Assignment, selection: Selection) -> Result<SinkUpda
 }
 
 /// Has these stale tables read again. Unlike a snapshot request, it never adds tables to the sink.
-pub fn repair(stored: &Assignment, selection: Selection) -> Result<SinkUpdate, Refusal> {
+///
+/// A single table need not be stale: a comparison or the operator may have found that it differs.
+pub fn repair(
+    stored: &Assignment,
+    config: &Config,
+    selection: Selection,
+    history: Option<&History>,
+) -> Result<SinkUpdate, Refusal> {
+    let selection = selection.for_source(stored.folds_case);
+    if let Some(table @ TableSet::Table(name)) = &selection.as_set()
+        && stored.delivery.stale.mark_of(table).is_none()
+        && stored.selection(config).wants(&name.0, &name.1)
+        && history.is_some_and(|history| history.tables().any(|(known, _)| known == name))
+        && stored.cluster_version >= Version::SIXTH
+    {
+        let mut delivery = mark(stored, vec![table.clone()], StaleReason::Requested);
+        delivery.push(DeliveryChange::RequestRepair(table.clone()));
+        return Ok(SinkUpdate {
+            delivery,
+            ..SinkUpdate::default()
+        });
+    }
     for_marks(stored, selection, |tables, _| {
         DeliveryChange::RequestRepair(tables)
     })

@@ -64,7 +64,8 @@ pub fn assess(config: &Config, evidence: &Evidence<'_>) -> Vec<String> {
         && config.stream.format == Format::Debezium
     {
         let text = "Markers are not Debezium records. A consumer that does not expect them, such as Flink, \
-                    fails at the first one or keeps the deleted rows. If you have one, set --markers=false.";
+                    fails at the first one or keeps the deleted rows. If you have one, set --markers=false \
+                    --repair compare.";
         warnings.push(text.to_owned());
     }
     let is_set = |setting: &Option<String>| setting.as_ref().is_some_and(|text| !text.is_empty());
@@ -77,13 +78,23 @@ pub fn assess(config: &Config, evidence: &Evidence<'_>) -> Vec<String> {
                 "Stale tables cannot be read again until you run `kingbus query-server set`.";
             warnings.push(text.to_owned());
         }
-        if !config.policy.has_markers {
-            let text = "Without --markers, a new snapshot deletes no rows at the destination, so a table \
-                        that may have lost rows stays stale until you acknowledge it.";
-            warnings.push(text.to_owned());
+        if let Some(option) = missing_sweep(config) {
+            warnings.push(format!(
+                "Without {option}, a new snapshot deletes no rows at the destination, so a table that may \
+                 have lost rows stays stale until you acknowledge it."
+            ));
         }
     }
     warnings
+}
+
+/// Returns the option that a repair needs to delete rows, unless the sink has one.
+fn missing_sweep(config: &Config) -> Option<&'static str> {
+    match config.topics {
+        _ if config.policy.has_markers || config.policy.compares() => None,
+        Some(_) => Some("--repair compare"),
+        None => Some("--markers"),
+    }
 }
 
 /// Returns the patterns that may be typos, for [`Evidence::unmatched`].
@@ -186,13 +197,16 @@ fn of_tables(config: &Config, tables: &[KnownTable]) -> Vec<String> {
             .on_stale
             .action(&TableSet::Table(name), StaleReason::Cascade)
     };
+    let advice = format!(
+        ". If the destination has the same foreign keys, set --on-stale cascade=ignore. Otherwise, \
+         --on-stale resnapshot{} repairs that",
+        missing_sweep(config)
+            .map(|option| format!(" with {option}"))
+            .unwrap_or_default()
+    );
     for (action, remedy) in [
         (OnStale::Resnapshot, " until the next automatic snapshot"),
-        (
-            OnStale::Alert,
-            ". If the destination has the same foreign keys, set --on-stale cascade=ignore. If it \
-             understands markers, --on-stale resnapshot with --markers repairs that",
-        ),
+        (OnStale::Alert, &advice),
     ] {
         let Some(names) = names(tables, |table| {
             table.unlogged_cascades && on_cascade(table) == action

@@ -26,7 +26,7 @@ const FILES: [&str; 11] = [
     "mysql-9.7/xa",
 ];
 
-fn records(file: &str, settings: &Value) -> Vec<Record> {
+pub(crate) fn records(file: &str, settings: &Value) -> Vec<Record> {
     decode(file, settings).0
 }
 
@@ -142,7 +142,7 @@ fn payloads_are_valid_for_their_schemas() {
     }
 }
 
-fn assert_valid(schema: &Value, value: &Value) {
+pub(crate) fn assert_valid(schema: &Value, value: &Value) {
     let is_valid = match (schema["type"].as_str().expect("a type"), value) {
         (_, Value::Null) => schema["optional"] == true,
         ("struct", Value::Object(object)) => {

@@ -148,6 +148,8 @@ impl Node {
                     Some(error) => Err(error.clone()),
                     None => Ok(self.position_record.clone()),
                 }),
+                Output::LoadTopic(_) => Input::TopicLoaded(Err("it cannot be read".to_owned())),
+                Output::Sweep(_) => unreachable!("no topic was loaded"),
                 Output::Close => Input::Closed,
                 Output::Reread(jobs) => {
                     self.rereads.extend(jobs.into_iter().map(|job| job.tables));

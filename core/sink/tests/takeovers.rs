@@ -56,7 +56,9 @@ impl Node {
                 self.read = claimed.position.scn.0;
                 Input::Opened(Ok(world.log.config.clone()))
             }
-            Some(Output::Fence) => unreachable!("fencing is off"),
+            Some(Output::Fence | Output::LoadTopic(_) | Output::Sweep(_)) => {
+                unreachable!("fencing is off")
+            }
             Some(Output::Close) => {
                 self.response = None;
                 Input::Closed

@@ -1,8 +1,10 @@
 //! Models a sink's consumer as docs/guides/sinks.md describes it: it upserts and deletes rows, sweeps at
 //! markers, and discards a request with a lower sequence than it has seen. It ignores DDL.
+//! Without markers, it knows only upserts and deletes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use kingbus_sink::comparison::{SINK_HEADER, TopicRecord};
 use kingbus_sink::{Record, RecordKind};
 use serde_json::Value;
 
@@ -19,6 +21,8 @@ pub struct Destination {
     /// The generations of the start markers and of the end markers that it has applied.
     pub starts: BTreeSet<u64>,
     pub ends: BTreeSet<u64>,
+    /// All records that it has applied. A topic has one partition.
+    pub topics: BTreeMap<String, Vec<TopicRecord>>,
     sequence: (u64, u64),
     generation: u64,
 }
@@ -41,6 +45,7 @@ impl Destination {
 
     /// Returns the number of rows that it has swept.
     pub fn apply(&mut self, record: &Record) -> usize {
+        self.append(record);
         let number = record.scn.number();
         self.newest = self.newest.max(number);
         let value: Value = serde_json::from_slice(&record.value).unwrap_or_default();
@@ -66,7 +71,7 @@ impl Destination {
                             generation: self.generation,
                         };
                         self.rows.insert((table.to_owned(), id), row);
-                        if record.kind != RecordKind::Read {
+                        if !matches!(record.kind, RecordKind::Read | RecordKind::Leftover) {
                             self.changes.insert((number, table.to_owned(), id));
                         }
                     }
@@ -87,6 +92,20 @@ impl Destination {
                     .insert((record.scn.number(), table.clone(), id));
             }
         }
+    }
+
+    fn append(&mut self, record: &Record) {
+        let headers = record.headers.as_deref().unwrap_or_default();
+        let sink = headers.iter().find(|(name, _)| *name == SINK_HEADER);
+        let topic = self.topics.entry(record.route.topic.clone()).or_default();
+        topic.push(TopicRecord {
+            partition: 0,
+            offset: topic.len() as i64,
+            key: record.key.clone(),
+            value: record.value.clone(),
+            sink: sink.map(|(_, id)| id.clone()),
+            has_id: true,
+        });
     }
 
     fn sweep(&mut self, only: Option<&str>, generation: u64, number: u64) -> usize {

@@ -61,6 +61,9 @@ sink_settings! {
     kafka: String, Text("HOST:PORT,..."), Kafka, FOURTH, Public;
     /// at-least-once or exactly-once.
     delivery: String, Text("GUARANTEE"), Kafka, FIFTH, Public, default "at-least-once";
+    /// How a stale table is repaired: compare reads its topic back and sends the differences, including
+    /// deletes; resend sends all rows.
+    repair: String, Text("METHOD"), Kafka, SIXTH, Public, default "compare for a new sink without markers";
     /// Use transactions, so that the broker fences earlier producers.
     fencing: bool, Bool, Kafka, FIFTH, Public, default "true";
     /// Start of the transactional ID.

@@ -187,6 +187,12 @@ pub fn initialize(settings: &mut SinkSettings, cluster_version: Version) {
             .table_in_key
             .get_or_insert_with(|| "auto".to_owned());
     }
+    if settings.kafka.is_some()
+        && settings.markers != Some(true)
+        && cluster_version >= Version::SIXTH
+    {
+        settings.repair.get_or_insert_with(|| "compare".to_owned());
+    }
     if is_avro(settings) && settings.kafka.is_some() && cluster_version >= Version::SIXTH {
         settings
             .avro_names
@@ -238,7 +244,11 @@ pub fn merge(stored: &SinkSettings, changed: &SinkSettings) -> Result<SinkSettin
     }
     all.extend(changed);
     // Without these, the sink would behave like one from an earlier version.
-    for (key, default) in [("table_in_key", "auto"), ("avro_names", "standard")] {
+    for (key, default) in [
+        ("table_in_key", "auto"),
+        ("avro_names", "standard"),
+        ("repair", "compare"),
+    ] {
         if let Some(mode) = all.get_mut(key).filter(|mode| *mode == "") {
             *mode = default.into();
         }

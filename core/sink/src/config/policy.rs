@@ -18,6 +18,8 @@ pub struct Policy {
     pub on_stale: StaleRules,
     pub resnapshot_interval_ms: u64,
     pub has_markers: bool,
+    /// Whether each record says which sink has written it.
+    pub names_sink: bool,
     pub on_reject: OnReject,
     pub batch_records_max: usize,
     /// For a webhook's response.
@@ -64,6 +66,11 @@ impl Policy {
             on_stale: StaleRules::parse(settings.on_stale.as_deref().unwrap_or("alert"))?,
             resnapshot_interval_ms,
             has_markers: settings.markers == Some(true),
+            names_sink: choice(
+                "repair",
+                &settings.repair,
+                &[("resend", false), ("compare", true)],
+            )?,
             on_reject: choice("on_reject", &settings.on_reject, &on_reject)?,
             batch_records_max: match settings.batch_size {
                 None | Some(0) => usize::MAX,
@@ -71,6 +78,11 @@ impl Policy {
             },
             timeout_ms,
         })
+    }
+
+    /// Whether a repair reads the topic back. With markers, a row that is not sent again would be deleted.
+    pub fn compares(&self) -> bool {
+        self.names_sink && !self.has_markers
     }
 }
 

@@ -9,7 +9,8 @@ const KEY: &str = "on_stale";
 const RULES_MAX: usize = 100;
 
 /// Requests and the log also make these marks, so a sink cannot leave them out.
-const NEVER_IGNORED: [StaleReason; 5] = [
+const NEVER_IGNORED: [StaleReason; 6] = [
+    StaleReason::Requested,
     StaleReason::Settings,
     StaleReason::NotRead,
     StaleReason::Skipped,

@@ -2,8 +2,12 @@
 //!
 //! Each start marker has a higher generation than all before it. The destination stamps rows with the highest
 //! that it has seen, and deletes those with a lower one at the end marker. A repeated marker is harmless.
+//!
+//! Without markers, a Kafka sink can [read the topic back](crate::read_back) at the start and at the end.
 
-use std::collections::BTreeSet;
+mod compared;
+
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use kingbus_api::sink_tables::{StaleReason, TableSet};
@@ -17,7 +21,9 @@ use kingbus_rows::Format;
 use kingbus_schema::{Name, Selection};
 use serde_json::json;
 
+use crate::comparison::Purpose;
 use crate::outbox::Outbox;
+use crate::read_back::ReadBack;
 use crate::tables::selection_of;
 use crate::worker::{Assignment, End, shortened};
 use crate::{Config, Partition, Record, RecordKind, Route};
@@ -27,8 +33,11 @@ const KEYLESS_TABLES_MAX: usize = 4_096;
 #[derive(Debug)]
 pub(crate) struct Reads {
     config: Arc<Config>,
+    sink_id: u64,
     /// Has the reads as they will be stored once the outbox is empty.
     projected: Delivery,
+    /// Those of the current boundary that are left.
+    milestones: VecDeque<Milestone>,
     /// The results of the current milestones.
     changes: Vec<DeliveryChange>,
     markers: Vec<Marker>,
@@ -39,6 +48,20 @@ pub(crate) struct Reads {
     folds_case: Option<bool>,
     /// The table, if the current job is for only one. The job's read then stands for the table's.
     only_table: Option<TableSet>,
+    pub(crate) read_back: ReadBack,
+    /// The jobs that this epoch has issued to repair tables, until they start.
+    repairs: Vec<Job>,
+    purpose: Purpose,
+    /// The unfinished reads that this epoch has seen from their start.
+    started: BTreeSet<TableSet>,
+    /// Whether each table of the current group has been swept, or has a mark of its own.
+    is_group_swept: bool,
+    /// Whether the destination has not accepted a delete of the current sweep.
+    has_lost_delete: bool,
+    /// The last table whose leftovers could not be deleted, with the reason.
+    unswept: Option<(TableSet, String)>,
+    /// For the server log.
+    notices: Vec<String>,
 }
 
 #[derive(Debug)]
@@ -64,22 +87,46 @@ impl Reads {
             keyless_tables: (is_new && claimed.position.progress.is_some()).then(BTreeSet::new),
             folds_case: claimed.folds_case,
             only_table: None,
+            sink_id: claimed.sink_id(),
+            milestones: VecDeque::new(),
+            read_back: ReadBack::default(),
+            repairs: Vec::new(),
+            purpose: Purpose::Snapshot,
+            started: BTreeSet::new(),
+            is_group_swept: false,
+            has_lost_delete: false,
+            unswept: None,
+            notices: Vec::new(),
         }
     }
 
-    /// Queues the markers of these milestones, and returns what to store after them.
-    pub(crate) fn take(
-        &mut self,
-        milestones: Vec<Milestone>,
-        scn: Scn,
-        stored: &Delivery,
-        outbox: &mut Outbox,
-    ) -> Result<Vec<DeliveryChange>, End> {
+    pub(crate) fn queue(&mut self, milestones: Vec<Milestone>) -> Result<(), End> {
         if self.generations_used + milestones.len() as u64 >= SEQUENCE_STEP {
             return Err(End::Superseded);
         }
-        for milestone in milestones {
-            self.take_one(milestone, scn, stored);
+        self.milestones = milestones.into();
+        Ok(())
+    }
+
+    /// Sends the markers of those milestones, and returns what to store after them. Returns `None` if it has
+    /// to wait for a comparison.
+    pub(crate) fn take(
+        &mut self,
+        scn: Scn,
+        stored: &Assignment,
+        outbox: &mut Outbox,
+    ) -> Option<Vec<DeliveryChange>> {
+        // An operator's snapshot can take the place of an equal job.
+        if !stored.requests.is_empty() {
+            self.repairs.clear();
+        }
+        while !self.read_back.holds_stream()
+            && let Some(milestone) = self.milestones.pop_front()
+        {
+            self.take_one(milestone, scn, &stored.delivery);
+        }
+        if self.read_back.holds_stream() {
+            return None;
         }
         for marker in self.markers.drain(..) {
             // A group's marker would go to the DDL topic.
@@ -87,7 +134,7 @@ impl Reads {
                 outbox.push(marker.record(scn, &self.config));
             }
         }
-        Ok(std::mem::take(&mut self.changes))
+        Some(std::mem::take(&mut self.changes))
     }
 
     pub(crate) fn note_keyless_row(&mut self, table: &Arc<Name>) {
@@ -118,14 +165,22 @@ impl Reads {
     fn take_one(&mut self, milestone: Milestone, scn: Scn, stored: &Delivery) {
         match milestone {
             Milestone::JobStarted(job) => self.start_job(&job, stored),
-            Milestone::TableStarted { table, has_key } => self.start_table(table, has_key, scn),
-            Milestone::TableEnded(table) => self.end(TableSet::Table(table)),
+            Milestone::TableStarted { table, has_key } => {
+                self.start_table(table, has_key, scn, stored)
+            }
+            Milestone::TableEnded(table) => self.end(TableSet::Table(table), scn, stored),
             Milestone::JobEnded(job) => {
                 if let Some(tables) = self.selection(&job).as_set() {
-                    self.end(tables);
+                    self.end(tables, scn, stored);
+                }
+                self.is_group_swept = false;
+                // A table has no end if it was dropped meanwhile.
+                if !self.read_back.holds_stream() {
+                    self.read_back.stop();
                 }
             }
             Milestone::Cancelled(jobs) => {
+                self.read_back.stop();
                 self.store(DeliveryChange::AbandonReads);
                 for tables in
                     Vec::from_iter(jobs.iter().flat_map(|job| self.selection(job).table_sets()))
@@ -149,10 +204,19 @@ impl Reads {
     /// A job has a read of its own, which repairs marks for many tables and for tables that are gone.
     fn start_job(&mut self, job: &Job, stored: &Delivery) {
         self.only_table = None;
+        self.is_group_swept = false;
+        self.read_back.stop();
+        let is_repair = self.repairs.extract_if(.., |repair| repair == job).count() > 0;
+        self.purpose = if is_repair {
+            Purpose::Repair
+        } else {
+            Purpose::Snapshot
+        };
         let Some(tables) = self.selection(job).as_set() else {
             return;
         };
-        if tables.table().is_some() {
+        if let TableSet::Table(name) = &tables {
+            self.compare(name, stored);
             self.only_table = Some(tables.clone());
             self.start(tables);
         } else if stored
@@ -160,17 +224,24 @@ impl Reads {
             .marks()
             .any(|(marked, _)| tables.contains(marked))
         {
+            self.is_group_swept = self.config.policy.compares();
             self.start(tables);
         }
     }
 
-    fn start_table(&mut self, name: Name, has_key: bool, scn: Scn) {
+    fn start_table(&mut self, name: Name, has_key: bool, scn: Scn, stored: &Delivery) {
         let has_sent_rows = self
             .keyless_tables
             .as_ref()
             .is_none_or(|tables| tables.contains(&name));
-        let table = TableSet::Table(name);
+        let table = TableSet::Table(name.clone());
         let has_started = self.only_table.take().as_ref() == Some(&table);
+        if !has_started {
+            self.compare(&name, stored);
+        }
+        if !has_key {
+            self.give_up("its rows have no key");
+        }
         if !has_started || !has_key {
             self.start(table.clone());
         }
@@ -202,13 +273,18 @@ impl Reads {
                 has_key: true,
             });
         }
+        self.started.retain(|outer| outer.contains(&tables));
+        self.started.insert(tables.clone());
         self.store(DeliveryChange::StartRead { tables, generation });
     }
 
-    fn end(&mut self, tables: TableSet) {
+    fn end(&mut self, tables: TableSet, scn: Scn, stored: &Delivery) {
         let Some(read) = self.projected.stale.read_of(&tables) else {
             return;
         };
+        if self.config.policy.compares() {
+            return self.end_without_markers(tables, scn, stored);
+        }
         let generation = read.generation.filter(|_| self.config.policy.has_markers);
         if let Some(generation) = generation {
             self.markers.push(Marker {

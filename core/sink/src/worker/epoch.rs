@@ -114,6 +114,19 @@ impl Epoch {
                 pipeline.disconnected();
                 self.step(Input::Sent(Err(failure)), now_ms, activity);
             }
+            (Input::SentWithout(rows), Phase::Open(_)) => {
+                self.step(Input::Sent(Ok(())), now_ms, activity);
+                activity.report.records -= rows as u64;
+            }
+            (Input::TopicLoaded(result), Phase::Open(pipeline)) => {
+                pipeline.topic_loaded(result, &self.claimed, activity)
+            }
+            (Input::Swept(result), Phase::Open(pipeline)) => {
+                pipeline.swept(result, &self.claimed, activity)
+            }
+            (Input::Topic(state), Phase::Open(pipeline)) => {
+                pipeline.observe_topic(&state, &self.claimed, &mut self.lease)
+            }
             (Input::Closed, Phase::Closing) => self.phase = Phase::Closed,
             (_, Phase::Opening | Phase::Open(_) | Phase::Closing | Phase::Closed) => {
                 unreachable!("the input was not asked for")

@@ -8,15 +8,17 @@ use kingbus_api::refusal::Refusal;
 use kingbus_api::stream_position::{Job, StreamPosition};
 use kingbus_base::types::{Index, NodeId};
 use kingbus_base::version::Version;
+use kingbus_binlog::scn::Scn;
 use kingbus_cdc::event::Event;
 use kingbus_log::state::catalog::Catalog;
 use kingbus_log::state::cdc::{CdcChange, Checkpoint, Sink, SinkChange, SinkUpdate};
 use kingbus_log::state::delivery::{Delivery, DeliveryChange};
 use kingbus_schema::{Selection, SourceTraits};
 
+use crate::comparison::{Request, Swept};
 use crate::lease::Acknowledged;
 use crate::tables::selection_of;
-use crate::{Batch, Config, Failure, Outcome};
+use crate::{Batch, Config, Failure, Outcome, TopicState};
 
 /// The longest time between two inputs.
 pub const TICK_MS: u64 = 100;
@@ -42,6 +44,11 @@ pub enum Input {
     /// Instead of `Sent`, if a transaction has failed and its producer is gone. Unless a record was
     /// rejected, the transaction may have committed.
     Disconnected((usize, Failure)),
+    /// An error says why the table cannot be compared with its topic.
+    TopicLoaded(Result<(), String>),
+    Swept(Result<Swept, String>),
+    /// When a topic is first used, when it changes, and before `TopicLoaded`. Only while the sink is open.
+    Topic(TopicState),
     Closed,
 }
 
@@ -54,7 +61,7 @@ pub enum FenceError {
     Failed(String),
 }
 
-/// The first five are answered by the input of the same name, and one of each is outstanding at most.
+/// The first seven are answered by the input of the same name, and one of each is outstanding at most.
 #[derive(Debug)]
 pub enum Output {
     Propose(Box<Proposal>),
@@ -63,7 +70,11 @@ pub enum Output {
     /// Replace the Kafka producer by a transactional one, which fences all earlier ones.
     Fence,
     Send(Batch),
-    /// Give up any `Open`, `Fence` or `Send`, end the stream, and answer once nothing more can be sent.
+    /// Start a comparison, with every record that the topic has committed so far.
+    LoadTopic(Request),
+    /// Find its next leftovers, whose deletes have this SCN.
+    Sweep(Scn),
+    /// Give up any of these calls, end the stream, and answer once nothing more can be sent.
     Close,
     /// Pass these jobs to the stream. They may be dropped.
     Reread(Vec<Job>),

@@ -1,5 +1,6 @@
 //! Moves events through the outbox to the destination, and decides what follows a rejected record.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -11,12 +12,14 @@ use tracing::debug;
 use super::activity::{Activity, shortened};
 use super::producer::Producer;
 use super::{Assignment, End, FenceError, Output};
+use crate::comparison::Swept;
 use crate::intake::Intake;
 use crate::lease::{Acknowledged, Lease};
 use crate::outbox::{Next, Outbox};
 use crate::reads::Reads;
 use crate::repairs::Repairs;
-use crate::{Config, OnReject, Outcome, Record};
+use crate::topic_watch::TopicWatch;
+use crate::{Config, OnReject, Outcome, Record, TopicState};
 
 /// A sink that has nothing to send has recovered once it has run for this long.
 const IDLE_RECOVERY_MS: u64 = 2_000;
@@ -24,9 +27,12 @@ const IDLE_RECOVERY_MS: u64 = 2_000;
 #[derive(Debug)]
 pub(super) struct Pipeline {
     config: Arc<Config>,
+    /// The events that wait for a comparison.
+    held: VecDeque<Event>,
     intake: Intake,
     outbox: Outbox,
     producer: Producer,
+    topics: TopicWatch,
     opened_ms: u64,
     opened_at: Scn,
     has_advanced: bool,
@@ -54,7 +60,9 @@ impl Pipeline {
         }
         let reads = Reads::new(config.clone(), claimed, is_new);
         Pipeline {
-            intake: Intake::new(config.clone(), &claimed.position, reads),
+            held: VecDeque::new(),
+            topics: TopicWatch::new(claimed),
+            intake: Intake::new(config.clone(), claimed, reads),
             outbox: Outbox::new(&config),
             producer: Producer::new(&config, claimed, lease),
             config,
@@ -94,7 +102,7 @@ impl Pipeline {
     }
 
     pub(super) fn wants_events(&self) -> bool {
-        self.end.is_none() && !self.outbox.is_full()
+        self.end.is_none() && !self.outbox.is_full() && !self.intake.is_waiting()
     }
 
     pub(super) fn has_records(&self, now_ms: u64) -> bool {
@@ -108,7 +116,47 @@ impl Pipeline {
         activity: &mut Activity,
     ) {
         assert!(self.wants_events());
-        for event in events {
+        self.held = events.into();
+        self.take_held(stored, activity);
+    }
+
+    pub(super) fn topic_loaded(
+        &mut self,
+        result: Result<(), String>,
+        stored: &Assignment,
+        activity: &mut Activity,
+    ) {
+        self.intake.reads().topic_loaded(result);
+        self.take_held(stored, activity);
+    }
+
+    pub(super) fn swept(
+        &mut self,
+        result: Result<Swept, String>,
+        stored: &Assignment,
+        activity: &mut Activity,
+    ) {
+        self.intake
+            .swept(result, &stored.delivery, &mut self.outbox);
+        self.take_held(stored, activity);
+    }
+
+    pub(super) fn observe_topic(
+        &mut self,
+        state: &TopicState,
+        stored: &Assignment,
+        lease: &mut Lease,
+    ) {
+        for change in self.topics.observe(state, stored, &self.config) {
+            lease.add(change);
+        }
+    }
+
+    fn take_held(&mut self, stored: &Assignment, activity: &mut Activity) {
+        self.intake.resume(stored, &mut self.outbox);
+        while !self.intake.is_waiting()
+            && let Some(event) = self.held.pop_front()
+        {
             self.awaits_schema = matches!(event, Event::AwaitingSchema(_));
             if let Event::AwaitingSchema(error) = &event {
                 let cause = error.as_deref().unwrap_or("the read has not finished");
@@ -116,11 +164,13 @@ impl Pipeline {
                     "it is waiting for table definitions from the source: {cause}"
                 ));
             }
-
-            if let Err(end) = self.intake.take(event, &stored.delivery, &mut self.outbox) {
+            if let Err(end) = self.intake.take(event, stored, &mut self.outbox) {
                 self.end = Some(end);
-                break;
+                self.held.clear();
             }
+        }
+        for notice in self.intake.reads().take_notices() {
+            activity.warn(&notice);
         }
         activity.report.warning = self
             .intake
@@ -186,10 +236,16 @@ impl Pipeline {
         now_ms: u64,
         activity: &mut Activity,
     ) {
-        if lease.is_sending() {
+        if lease.is_sending() || self.intake.reads().read_back.is_calling() {
             return;
         }
         self.producer.fence_if_due(stored, now_ms, activity);
+        // Fencing has ended the transactions of earlier producers.
+        if self.outbox.is_empty() && self.producer.is_ready() {
+            activity
+                .outputs
+                .extend(self.intake.reads().read_back.call(lease.position().scn));
+        }
         // With a full lease, a rejected record's mark could overtake the advances before it.
         if !self.has_records(now_ms) || lease.is_full() {
             return;
@@ -202,6 +258,7 @@ impl Pipeline {
             return;
         }
         let mut batch = self.outbox.start_batch(is_transaction, now_ms);
+        batch.is_compared = self.intake.reads().read_back.is_loaded();
         if self.producer.is_exactly_once() {
             let mut reached = Acknowledged::at(lease.position().clone());
             for advance in self.outbox.batch_advances() {
@@ -267,7 +324,7 @@ impl Pipeline {
                 });
             }
             Next::Rejected(record, cause) => {
-                let loss = record.loss(&self.config.policy.on_stale);
+                let loss = self.intake.reads().lose(&record);
                 self.reject(record, &cause, stored, lease, activity)?;
                 if let Some(mark) = loss {
                     lease.add(mark);
@@ -278,7 +335,7 @@ impl Pipeline {
     }
 
     pub(super) fn repair(
-        &self,
+        &mut self,
         stored: &Assignment,
         repairs: &mut Repairs,
         now_ms: u64,
@@ -287,7 +344,8 @@ impl Pipeline {
         let policy = &self.config.policy;
         let unfinished = stored.jobs().count();
         let is_reading = unfinished > 0 && stored.delivery.snapshot_error.is_none();
-        if is_reading || unfinished != self.intake.jobs() || self.outbox.is_retrying() {
+        let is_busy = self.intake.is_waiting() || self.outbox.is_retrying();
+        if is_reading || is_busy || unfinished != self.intake.jobs() {
             return;
         }
         let jobs = repairs.next_round(&stored.delivery.stale, &stored.job_tables(), policy, now_ms);
@@ -298,6 +356,7 @@ impl Pipeline {
                 on_stale = ?policy.on_stale,
                 "reading stale tables again"
             );
+            self.intake.reads().expect_repairs(&jobs);
             activity.outputs.push_back(Output::Reread(jobs));
         }
     }
@@ -318,7 +377,7 @@ impl Pipeline {
         if stored.skipped.contains(&obstacle) {
             activity.warn(&format!("skips a record: {text}"));
             self.outbox.skip_suspect();
-            if let Some(mark) = record.loss(&self.config.policy.on_stale) {
+            if let Some(mark) = self.intake.reads().lose(record) {
                 lease.add(mark);
             }
             return;

@@ -21,6 +21,8 @@ pub struct MarkCheck {
     /// The settings before the current entry.
     settings: SinkSettings,
     has_cancelled: bool,
+    /// The groups that were stale before the current entry. A comparison can pass their marks on.
+    groups: Vec<TableSet>,
     /// The marks that must still be stored, with the reads that have started since.
     unrepaired: BTreeMap<TableSet, BTreeSet<TableSet>>,
     /// The generation of each set's latest read.
@@ -50,7 +52,11 @@ impl MarkCheck {
                         source.stale_reason(scn.number(), name) == Some(*reason)
                             || is_rejection(*reason, name, copy)
                     };
-                    if !self.is_due_to_operator(*reason, update, settings) && !names.all(has_cause)
+                    let is_inherited = *reason == StaleReason::LeftoverRows
+                        && self.groups.iter().any(|group| group.contains(tables));
+                    if !self.is_due_to_operator(*reason, update, settings)
+                        && !is_inherited
+                        && !names.all(has_cause)
                     {
                         return wrong(format!(
                             "nothing in transaction {} makes {tables} stale as {reason}",
@@ -99,6 +105,11 @@ impl MarkCheck {
         settings: &SinkSettings,
     ) -> Verdict {
         self.settings.clone_from(settings);
+        let marked = stored.delivery.stale.marks().map(|(tables, _)| tables);
+        self.groups = marked
+            .filter(|tables| tables.table().is_none())
+            .cloned()
+            .collect();
         self.has_cancelled |= matches!(change, CdcChange::RequestSnapshot(_, None));
         for tables in self.unrepaired.keys() {
             if stored.delivery.stale.mark_of(tables).is_none() {

@@ -2,7 +2,7 @@
 
 use kingbus_sink::{Batch, Failure, LEASE_MS, Outcome};
 
-use super::{CHANGES_PPM, IRREGULAR_PPM, SINK, TIMEOUT_MS};
+use super::{CHANGES_PPM, COMPARES, IRREGULAR_PPM, SINK, TIMEOUT_MS};
 use crate::models::query_server::QueryServer;
 use crate::rng::Rng;
 use crate::schedule::generate::profiles::leader_change;
@@ -103,6 +103,7 @@ impl Outages {
             match fault {
                 SinkFault::Slow(ms) => us += ms * 1_000 * records.len() as u64,
                 SinkFault::LosesReplies => return (us, Err((0, Failure::transient("no reply")))),
+                SinkFault::Refuses if records.is_empty() => {}
                 SinkFault::Refuses => {
                     let failed = rng.below(records.len() as u64) as usize;
                     records.remove(failed);
@@ -177,6 +178,9 @@ pub(super) fn extend(schedule: &mut Schedule, rng: &mut Rng) {
     }
     if SINK.get(settings) > 2 && rng.chance(800_000) {
         leave_commit_in_doubt(schedule, rng);
+    }
+    if SINK.get(&schedule.settings) > 1 && rng.chance(600_000) {
+        COMPARES.set(&mut schedule.settings, 1);
     }
 }
 

@@ -4,6 +4,7 @@ mod faults;
 mod feed;
 mod operator;
 mod runner;
+mod topics;
 mod transactions;
 
 use kingbus_api::status::Status;
@@ -55,14 +56,22 @@ const TIMEOUT_MS: Setting = Setting {
     default: 1_500,
     max: 30_000,
 };
+/// Whether a Kafka sink starts without markers, and repairs tables by reading their topics back.
+const COMPARES: Setting = Setting {
+    name: "sink_compares",
+    default: 0,
+    max: 1,
+};
 const NAME: &str = "copy";
 
 pub(crate) const WORKLOAD: Registration = Registration {
-    settings: &[SINK, IRREGULAR_PPM, CHANGES_PPM, TIMEOUT_MS],
+    settings: &[SINK, IRREGULAR_PPM, CHANGES_PPM, TIMEOUT_MS, COMPARES],
     faults: Some(FaultSyntax::of::<SinkFault>().enabled_by(SINK.name)),
     probes: &[
         ("copy_compared", Rate::Expected),
         ("copy_swept", Rate::Expected),
+        ("equal_row_not_sent", Rate::Expected),
+        ("leftover_deleted", Rate::Expected),
         ("sink_batch_sent", Rate::Expected),
         ("sink_commit_in_doubt", Rate::Expected),
         ("sink_record_skipped", Rate::Expected),

@@ -16,7 +16,7 @@ use kingbus_sink::{Config, merge, requests};
 use serde_json::{Value, json};
 
 use super::runner::checkpoint;
-use super::{CHANGES_PPM, NAME, SINK, Sinks, stored};
+use super::{CHANGES_PPM, COMPARES, NAME, SINK, Sinks, stored};
 use crate::engine::Env;
 use crate::engine::trace::Note;
 use crate::rng::Rng;
@@ -57,7 +57,12 @@ impl Operator {
         status: &Status,
         history: &History,
     ) {
-        if status.role != NodeRole::Leader || Version(status.cluster_version) < Version::FIFTH {
+        let version = if COMPARES.get(env.settings) > 0 {
+            Version::SIXTH
+        } else {
+            Version::FIFTH
+        };
+        if status.role != NodeRole::Leader || Version(status.cluster_version) < version {
             return;
         }
         let is_healed = env.timeline.is_healed();
@@ -98,6 +103,10 @@ impl Operator {
         for (name, value) in self.settings() {
             settings[name] = value;
         }
+        if COMPARES.get(env.settings) > 0 && SINK.get(env.settings) > 1 {
+            settings["markers"] = false.into();
+            settings["repair"] = "compare".into();
+        }
         let config = changed(env, &SinkSettings::default(), settings);
         CdcChange::AddSink(
             NAME.to_owned(),
@@ -132,7 +141,7 @@ impl Operator {
         } = *seen;
         let tables = *self.rng.pick(&TABLES[..5]);
         Some(match self.rng.below(12) {
-            0 => update(requests::repair(stored, Default::default()).ok()?),
+            0 => update(requests::repair(stored, config, Default::default(), None).ok()?),
             1 => CdcChange::Sink(NAME.to_owned(), SinkChange::Pause),
             2 => CdcChange::RequestSnapshot(NAME.to_owned(), None),
             3 | 4 => requests::snapshot(
@@ -186,7 +195,13 @@ fn remedy(env: &mut Env<'_>, seen: &Seen<'_>) -> Option<CdcChange> {
     if !env.timeline.is_healed() || delivery.stale.marks().next().is_none() {
         return None;
     }
-    if !config.policy.has_markers || !config.policy.on_stale.resnapshots_any() {
+    // An operator would have to clear these at the destination.
+    let has_leftovers = delivery
+        .stale
+        .marks()
+        .any(|(_, mark)| mark.reason == StaleReason::LeftoverRows);
+    let compares = config.policy.compares() && !has_leftovers;
+    if !(config.policy.has_markers || compares) || !config.policy.on_stale.resnapshots_any() {
         // Safer settings would repair what these have done wrong, before any oracle has seen it.
         if stored.position.scn.number() < status.scn.number() || stored.jobs().next().is_some() {
             return None;
@@ -194,14 +209,20 @@ fn remedy(env: &mut Env<'_>, seen: &Seen<'_>) -> Option<CdcChange> {
         return Some(configure(
             env,
             seen,
-            json!({ "markers": true, "on_stale": "resnapshot", "snapshot_rate": 0 }),
+            json!({ "markers": !compares, "on_stale": "resnapshot", "snapshot_rate": 0 }),
         ));
     }
     let (tables, _) = delivery
         .stale
         .marks()
         .find(|(_, mark)| mark.reason == StaleReason::Rejected)?;
-    let repair = requests::repair(stored, tables.to_string().parse().expect("a pattern")).ok()?;
+    let repair = requests::repair(
+        stored,
+        config,
+        tables.to_string().parse().expect("a pattern"),
+        None,
+    )
+    .ok()?;
     stored.jobs().next().is_none().then(|| update(repair))
 }
 

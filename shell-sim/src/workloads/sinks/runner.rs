@@ -7,10 +7,12 @@ use kingbus_base::types::{Index, NodeId};
 use kingbus_base::version::Version;
 use kingbus_log::state::cdc::Checkpoint;
 use kingbus_node::io::{AdminEffect, AdminInput};
+use kingbus_sink::comparison::Filtered;
 use kingbus_sink::worker::{Assignment, Input, Output};
 use kingbus_sink::{Batch, Failure, Worker};
 
 use super::feed::Feed;
+use super::topics::ReadBack;
 use super::{NAME, Sinks, TIMEOUT_MS};
 use crate::engine::trace::Note;
 use crate::engine::{Channel, Env, ProcessId, refusal};
@@ -26,6 +28,9 @@ pub(super) struct Runner {
     is_calling: bool,
     pub(super) epoch: Index,
     pub(super) producer: ProducerEpoch,
+    pub(super) read_back: Option<ReadBack>,
+    /// Set if the batch in flight has passed through it.
+    filtered: Option<Filtered>,
 }
 
 /// A worker's call of the destination.
@@ -33,7 +38,7 @@ pub(super) struct Runner {
 pub(super) struct Call {
     pub(super) node: usize,
     pub(super) process: ProcessId,
-    sequence: (u64, u64),
+    pub(super) sequence: (u64, u64),
 }
 
 impl Sinks {
@@ -55,6 +60,8 @@ impl Sinks {
             is_calling: false,
             epoch: Index(0),
             producer: ProducerEpoch::default(),
+            read_back: None,
+            filtered: None,
         });
         ask(
             env,
@@ -132,8 +139,12 @@ impl Sinks {
                 self.open(env, node, claimed);
             }
             Output::Fence => self.fence(env, node),
-            Output::Send(batch) => {
+            Output::LoadTopic(request) => self.load_topic(env, node, request),
+            Output::Sweep(scn) => self.sweep(env, node, scn),
+            Output::Send(mut batch) => {
+                let filtered = self.filter(env, node, &mut batch);
                 let runner = self.runner(node);
+                runner.filtered = filtered;
                 runner.order.sends(batch.is_transaction, env.clock_ms(node));
                 if batch.position_record.is_some()
                     && let Some(stored) =
@@ -154,6 +165,8 @@ impl Sinks {
             Output::Close => {
                 let runner = self.runner(node);
                 runner.is_calling = false;
+                runner.filtered = None;
+                runner.read_back = None;
                 runner.order.closes(env.clock_ms(node));
                 runner.feed.take().expect("it was opened").close(env);
                 later(
@@ -230,6 +243,10 @@ impl Sinks {
     pub(super) fn finish(&mut self, env: &mut Env<'_>, call: Call, result: Input) {
         if self.awaits(call) {
             self.runner(call.node).is_calling = false;
+            let result = match self.runner(call.node).filtered.take() {
+                Some(filtered) => filtered.result(result),
+                None => result,
+            };
             self.step(env, call.node, result);
         }
     }

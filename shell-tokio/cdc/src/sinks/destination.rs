@@ -10,11 +10,12 @@ use tokio::sync::watch;
 
 use super::error::SinkError;
 use super::kafka::Kafka;
+use super::kafka_destination::KafkaDestination;
 use super::registry::AvroEncoder;
 use super::webhook::Webhook;
 
 pub(super) enum Destination {
-    Kafka(Kafka, Option<Box<AvroEncoder>>),
+    Kafka(Box<KafkaDestination>),
     Webhook(Box<Webhook>),
 }
 
@@ -26,10 +27,10 @@ impl Destination {
         sequence: u64,
     ) -> Result<Destination, SinkError> {
         Ok(match config.topics {
-            Some(_) => Destination::Kafka(
+            Some(_) => Destination::Kafka(Box::new(KafkaDestination::new(
                 Kafka::new(config.clone(), sink_id).await?,
-                AvroEncoder::new(config).await?.map(Box::new),
-            ),
+                AvroEncoder::new(config).await?,
+            ))),
             None => Destination::Webhook(Box::new(Webhook::new(config, sink_id, sequence).await?)),
         })
     }
@@ -37,8 +38,8 @@ impl Destination {
     /// Validates the remaining settings, and returns what the status shows as the destination.
     pub(super) async fn validate(&self, config: &Config) -> Result<String, SinkError> {
         match self {
-            Destination::Kafka(kafka, _) => {
-                kafka.validate().await?;
+            Destination::Kafka(kafka) => {
+                kafka.client.validate().await?;
                 Ok(config.settings.kafka.clone().unwrap_or_default())
             }
             Destination::Webhook(webhook) => Ok(webhook.origin()),
@@ -47,11 +48,11 @@ impl Destination {
 
     pub(super) async fn test(&self, needs: Needs) -> Vec<Diagnosis> {
         match self {
-            Destination::Kafka(kafka, None) => kafka.test(needs).await,
-            Destination::Kafka(kafka, Some(avro)) => {
+            Destination::Kafka(kafka) => {
+                let registry = async { Some(kafka.avro.as_ref()?.test(&needs).await) };
                 let (mut diagnoses, registry) =
-                    tokio::join!(kafka.test(needs.clone()), avro.test(&needs));
-                diagnoses.push(registry);
+                    tokio::join!(kafka.client.test(needs.clone()), registry);
+                diagnoses.extend(registry);
                 diagnoses
             }
             Destination::Webhook(_) => vec![Diagnosis {
@@ -67,45 +68,32 @@ impl Destination {
     /// `stalls` gets the reason now and then while it takes too long.
     pub(super) async fn fence(&self, stalls: &watch::Sender<String>) -> Input {
         match self {
-            Destination::Kafka(kafka, _) => Input::Fenced(kafka.fence(stalls).await),
+            Destination::Kafka(kafka) => Input::Fenced(kafka.client.fence(stalls).await),
             Destination::Webhook(_) => unreachable!("a webhook is never fenced"),
         }
     }
 
     pub(super) async fn send(&mut self, batch: Batch, stalls: &watch::Sender<String>) -> Input {
         match self {
-            Destination::Kafka(kafka, None) => kafka.send(batch, stalls).await,
-            Destination::Kafka(kafka, Some(avro)) => send_avro(kafka, avro, batch, stalls).await,
+            Destination::Kafka(kafka) => kafka.send(batch, stalls).await,
             Destination::Webhook(webhook) => {
                 Input::Sent(webhook.send(&batch).await.map_err(|failure| (0, failure)))
             }
         }
     }
 
+    /// Returns `None` for a webhook.
+    pub(super) fn kafka(&mut self) -> Option<&mut KafkaDestination> {
+        match self {
+            Destination::Kafka(kafka) => Some(kafka),
+            Destination::Webhook(_) => None,
+        }
+    }
+
     /// Returns once nothing more can be sent.
     pub(super) async fn close(&self) {
-        if let Destination::Kafka(kafka, _) = self {
-            kafka.close().await;
+        if let Destination::Kafka(kafka) = self {
+            kafka.client.close().await;
         }
     }
-}
-
-async fn send_avro(
-    kafka: &Kafka,
-    avro: &mut AvroEncoder,
-    mut batch: Batch,
-    stalls: &watch::Sender<String>,
-) -> Input {
-    let Err((encoded, failure)) = avro.encode(&mut batch.records).await else {
-        return kafka.send(batch, stalls).await;
-    };
-    // Outside a transaction, the records before a failed one count as acknowledged.
-    if !batch.is_transaction && encoded > 0 {
-        batch.records.truncate(encoded);
-        let sent = kafka.send(batch, stalls).await;
-        if !matches!(sent, Input::Sent(Ok(()))) {
-            return sent;
-        }
-    }
-    Input::Sent(Err((encoded, failure)))
 }

@@ -5,6 +5,8 @@ pub mod error;
 mod headers;
 #[cfg_attr(not(feature = "kafka"), path = "no_kafka.rs")]
 mod kafka;
+mod kafka_destination;
+mod read_back;
 mod redaction;
 mod registry;
 mod runner;

@@ -13,8 +13,8 @@ use kingbus_binlog::scn::Scn;
 use kingbus_cdc::StreamOptions;
 use kingbus_platform::tasks::{Restarts, catch_panic};
 use kingbus_sink::worker::{Assignment, Input, Output, TICK_MS};
-use kingbus_sink::{Config, Worker};
-use tokio::sync::{Mutex, watch};
+use kingbus_sink::{Config, TopicState, Worker};
+use tokio::sync::{Mutex, mpsc, watch};
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
@@ -42,6 +42,7 @@ struct Runner {
     worker: Worker,
     events: Option<EventStream>,
     destination: Option<Arc<Mutex<Destination>>>,
+    topic_states: Option<mpsc::Receiver<TopicState>>,
     /// What the worker has been told in this epoch.
     kafka_sinks: usize,
     proposing: Operation<Input>,
@@ -79,6 +80,7 @@ impl Runner {
             is_supervised: true,
             events: None,
             destination: None,
+            topic_states: None,
             kafka_sinks: 0,
             proposing: None,
             opening: None,
@@ -115,9 +117,12 @@ impl Runner {
                 Input::Observed(changed.ok().map(|()| self.link.observed.borrow().clone()))
             }
             input = finish(&mut self.proposing) => input,
+            // It comes before the result of the call that has noticed it.
+            Some(state) = async { self.topic_states.as_mut()?.recv().await } => Input::Topic(state),
             input = finish(&mut self.calling) => input,
-            opened = finish(&mut self.opening) => Input::Opened(opened.map(|(config, events, to)| {
+            opened = finish(&mut self.opening) => Input::Opened(opened.map(|(config, events, mut to)| {
                 self.events = Some(events);
+                self.topic_states = to.kafka().and_then(|kafka| kafka.client.take_topic_states());
                 self.destination = Some(Arc::new(Mutex::new(to)));
                 config
             })),
@@ -160,7 +165,26 @@ impl Runner {
                     destination.lock().await.send(batch, &stalls).await
                 }));
             }
+            Output::LoadTopic(request) => {
+                let (destination, _) = self.start_call();
+                self.calling = Some(Box::pin(async move {
+                    let mut destination = destination.lock().await;
+                    destination
+                        .kafka()
+                        .expect("a Kafka sink")
+                        .load_topic(request)
+                        .await
+                }));
+            }
+            Output::Sweep(scn) => {
+                let (destination, _) = self.start_call();
+                self.calling = Some(Box::pin(async move {
+                    let mut destination = destination.lock().await;
+                    destination.kafka().expect("a Kafka sink").sweep(scn).await
+                }));
+            }
             Output::Close => {
+                self.topic_states = None;
                 self.events = None;
                 self.kafka_sinks = 0;
                 self.opening = None;

@@ -33,7 +33,7 @@ pub(crate) fn comparable(records: &[Record], ignored: &[&str]) -> Vec<Value> {
         let headers = record
             .headers
             .iter()
-            .filter(|(name, _)| name != "kingbus.id");
+            .filter(|(name, _)| name != "kingbus.id" && name != "kingbus.sink");
         let headers = headers.map(|(name, value)| match name.as_str() {
             "__debezium.context.runId" => format!("{name}: {} bytes", value.len()),
             _ => format!("{name}: {}", String::from_utf8_lossy(value)),

@@ -146,18 +146,15 @@ pub(crate) async fn repair(
     body: JsonBody<StaleSelection>,
 ) -> Result<Json<Done>, Failure> {
     let tables = stale_selection(&body)?;
-    let (stored, _) = load(&port, &name).await?;
-    port.node()
-        .await?
-        .applied_catalog()
-        .await?
-        .query_server()
-        .ok_or_else(not_configured)?;
-    port.change_cdc(CdcChange::UpdateSink(
-        name,
-        requests::repair(&stored, tables)?,
-    ))
-    .await
+    let (stored, config) = load(&port, &name).await?;
+    require_query_server(&port).await?;
+    let history = port
+        .tracker
+        .current(&*port.node().await?)
+        .await
+        .unwrap_or_default();
+    let update = requests::repair(&stored, &config, tables, history.as_deref())?;
+    port.change_cdc(CdcChange::UpdateSink(name, update)).await
 }
 
 pub(crate) async fn acknowledge(
@@ -231,6 +228,11 @@ async fn checked_history(
         requests::check_column_names(changed, history)?;
     }
     Ok(history)
+}
+
+async fn require_query_server(port: &Port) -> Result<(), Refusal> {
+    let catalog = port.node().await?.applied_catalog().await?;
+    catalog.query_server().map(drop).ok_or_else(not_configured)
 }
 
 fn stale_selection(body: &JsonBody<StaleSelection>) -> Result<Selection, Failure> {

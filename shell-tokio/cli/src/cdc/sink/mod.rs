@@ -18,7 +18,8 @@ use serde_json::Value;
 
 use self::settings::{SettingsArgs, setting_name};
 pub(crate) use self::text::describe;
-use self::text::{consequences, details, list};
+use self::text::{consequences, details, list, missing_sweep};
+use self::verify::VerifyArgs;
 use crate::client::node_args::NodeArgs;
 use crate::client::{Json, is_unset, note};
 use crate::cluster::doctor;
@@ -206,14 +207,15 @@ impl StaleArgs {
         let SinkDetails {
             settings, status, ..
         } = self.sink.details()?.parse()?;
-        let may_have_old_rows = status
-            .tables
-            .iter()
-            .any(|table| table.reason.is_some_and(StaleReason::leaves_rows));
-        if may_have_old_rows && settings.markers != Some(true) {
-            warn(
-                "Without --markers, a repair deletes no rows, so a table that may have old ones stays stale.",
-            );
+        let may_have_old_rows = self.tables.is_some()
+            || status
+                .tables
+                .iter()
+                .any(|table| table.reason.is_some_and(StaleReason::leaves_rows));
+        if let Some(option) = missing_sweep(&settings).filter(|_| may_have_old_rows) {
+            warn(&format!(
+                "Without {option}, a repair deletes no rows, so a table that may have old ones stays stale."
+            ));
         }
         self.change(
             status.tables,

@@ -111,7 +111,7 @@ pub(super) fn details(
         .iter()
         .any(|table| table.state == TableState::Stale)
     {
-        text += &repair_advice(&status.name, settings.markers == Some(true));
+        text += &repair_advice(&status.name, &settings);
     }
     for warning in warnings {
         text += &format!("Note: {}\n", printable(&warning));
@@ -193,10 +193,25 @@ fn table_states(mut tables: Vec<SinkTable>) -> String {
     text
 }
 
-fn repair_advice(sink: &str, has_markers: bool) -> String {
+/// Whether a repair reads the topic back.
+pub(super) fn compares(settings: &SinkSettings) -> bool {
+    let method = settings.repair.as_deref().unwrap_or_default();
+    method.trim().eq_ignore_ascii_case("compare") && settings.markers != Some(true)
+}
+
+/// Returns the option that a repair needs to delete rows, unless the sink has one.
+pub(super) fn missing_sweep(settings: &SinkSettings) -> Option<&'static str> {
+    match settings.kafka {
+        _ if settings.markers == Some(true) || compares(settings) => None,
+        Some(_) => Some("--repair compare"),
+        None => Some("--markers"),
+    }
+}
+
+fn repair_advice(sink: &str, settings: &SinkSettings) -> String {
     let mut text = format!("To read the stale tables again, run `kingbus sink repair {sink}`.\n");
-    if !has_markers {
-        text += "Without --markers, that deletes no rows at the destination.\n";
+    if let Some(option) = missing_sweep(settings) {
+        text += &format!("Without {option}, that deletes no rows at the destination.\n");
     }
     text + &format!(
         "To accept them as they are, run `kingbus sink ack {sink}`. Both take --tables.\n"
