@@ -28,6 +28,7 @@ pub mod requests;
 pub mod risks;
 pub mod tables;
 mod topic_watch;
+pub mod verification;
 pub mod worker;
 
 pub use batch::{Batch, Failure, Outcome};

@@ -224,3 +224,12 @@ pub struct StaleSelection {
     /// Table patterns; defaults to all.
     pub tables: Option<String>,
 }
+
+/// The table to compare with its topic.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct VerifyTable {
+    /// `DATABASE.TABLE`.
+    pub table: String,
+}

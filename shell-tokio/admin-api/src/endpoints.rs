@@ -10,6 +10,7 @@ use kingbus_api::inspection::{RowHistory, TableFacts, Top, UndoSource};
 use kingbus_api::retention::Limits;
 use kingbus_api::schema::KnownTable;
 use kingbus_api::sink_settings::SinkSettings;
+use kingbus_api::sink_tables::VerifiedTable;
 use kingbus_api::status::{ConsumerStatus, MemberStatus, SourceStatus};
 use kingbus_api::streams::Overview;
 use kingbus_api::timeline::TimelineEvent;
@@ -22,7 +23,7 @@ use crate::binlog::{
 };
 use crate::cdc::{
     AvroSchemas, NewPlace, NewQueryServer, NewSink, NewSnapshot, QueryServerSet, SinkDetails,
-    SinkReset, StaleSelection, WantedAvroSchemas, WantedChanges, WantedTables,
+    SinkReset, StaleSelection, VerifyTable, WantedAvroSchemas, WantedChanges, WantedTables,
 };
 use crate::cluster::{
     Change, EventsQuery, ExpectedVoters, LeaderTransfer, NewLeader, NewPassword, NewUser,
@@ -141,6 +142,8 @@ pub const PAUSE_SINK: Endpoint<Id, (), (), Done> = at("POST /v1/sinks/{name}/pau
 pub const RESUME_SINK: Endpoint<Id, (), (), Done> = at("POST /v1/sinks/{name}/resume");
 pub const RESET_SINK: Endpoint<Id, (), SinkReset, Done> = at("POST /v1/sinks/{name}/reset");
 pub const TEST_SINK: Endpoint<Id, (), (), Vec<Diagnosis>> = at("POST /v1/sinks/{name}/test");
+pub const VERIFY_SINK: Endpoint<Id, (), VerifyTable, VerifiedTable> =
+    at("POST /v1/sinks/{name}/verify");
 pub const SKIP_RECORD: Endpoint<Id, (), (), Done> = at("POST /v1/sinks/{name}/skip");
 pub const REPAIR_STALE: Endpoint<Id, (), StaleSelection, Done> = at("POST /v1/sinks/{name}/repair");
 pub const ACKNOWLEDGE_STALE: Endpoint<Id, (), StaleSelection, Done> =

@@ -10,6 +10,7 @@ mod read_back;
 mod redaction;
 mod registry;
 mod runner;
+mod verify;
 mod webhook;
 
 use std::collections::BTreeMap;
@@ -35,6 +36,7 @@ use tokio::time::Instant;
 
 use self::destination::Destination;
 use self::runner::Link;
+pub use self::verify::verify;
 use crate::changes::Streams;
 use crate::sinks::error::SinkError;
 

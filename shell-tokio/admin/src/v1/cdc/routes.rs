@@ -111,6 +111,11 @@ pub(crate) fn all() -> Vec<Route> {
             "Checks the connection, ACLs and topics that a sink needs",
         ),
         declared(
+            endpoints::VERIFY_SINK,
+            sinks::verify,
+            "Compares a table with its Kafka topic, and responds when it has finished",
+        ),
+        declared(
             endpoints::SKIP_RECORD,
             sinks::skip,
             "Skips the record that a sink is stuck at",

@@ -7,12 +7,13 @@ use axum::Json;
 use axum::extract::Path;
 use axum::response::Response;
 use kingbus_admin_api::Done;
-use kingbus_admin_api::cdc::{NewSink, SinkDetails, SinkReset, StaleSelection};
+use kingbus_admin_api::cdc::{NewSink, SinkDetails, SinkReset, StaleSelection, VerifyTable};
 use kingbus_api::cdc::SinkStatus;
 use kingbus_api::doctor::Diagnosis;
 use kingbus_api::input::position::Position;
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::sink_settings::SinkSettings;
+use kingbus_api::sink_tables::{TableSet, VerifiedTable};
 use kingbus_api::stream_position::{Job, Progress, StreamPosition};
 use kingbus_base::version::Version;
 use kingbus_binlog::scn::Scn;
@@ -132,6 +133,22 @@ pub(crate) async fn test(
         history.map(|history| history.list(selection.clone(), selection, SourceTraits::default()));
     let needs = Needs::of(&config, &stored, &tables.unwrap_or_default());
     Ok(Json(sinks::test(config, needs, stored.sink_id()).await?))
+}
+
+pub(crate) async fn verify(
+    port: Port,
+    Path(name): Path<String>,
+    body: JsonBody<VerifyTable>,
+) -> Result<Json<VerifiedTable>, Failure> {
+    let Some(TableSet::Table(table)) = inspection::tables(Some(&body.parse()?.table))?.as_set()
+    else {
+        return Err("table: give one table, as DATABASE.TABLE".into());
+    };
+    let (_, config) = load(&port, &name).await?;
+    require_query_server(&port).await?;
+    Ok(Json(
+        sinks::verify(&port.streams().await?, config, table).await,
+    ))
 }
 
 pub(crate) async fn skip(port: Port, Path(name): Path<String>) -> Result<Json<Done>, Failure> {

@@ -2,6 +2,7 @@
 
 mod settings;
 mod text;
+mod verify;
 
 use anyhow::{Result, bail};
 use clap::{ArgGroup, Args, Subcommand};
@@ -72,8 +73,17 @@ pub(crate) enum SinkCommand {
     },
     /// Skip the rejected or unreadable record that a sink is stuck at. Its table becomes stale
     Skip(Named),
-    /// Read stale tables again. Removing old rows at the destination needs --markers
-    Repair(StaleArgs),
+    /// Compare a Kafka sink's topics with the tables. Exits with 1 if one differs, or with 3 if one was not
+    /// checked
+    Verify(VerifyArgs),
+    /// Read the stale tables again, or one table that is not stale
+    Repair {
+        #[command(flatten)]
+        stale: StaleArgs,
+        /// Show what it would send, without sending it
+        #[arg(long)]
+        dry_run: bool,
+    },
     /// Acknowledge stale tables and dead letters, once you have repaired or accepted the difference
     #[command(alias = "acknowledge")]
     Ack(StaleArgs),
@@ -190,7 +200,15 @@ impl SinkCommand {
             SinkCommand::Skip(sink) => {
                 sink.change(endpoints::SKIP_RECORD, "Skipping the record, and resuming")
             }
-            SinkCommand::Repair(stale) => stale.repair(),
+            SinkCommand::Verify(verify) => verify.run(),
+            SinkCommand::Repair {
+                stale,
+                dry_run: true,
+            } => verify::dry_run(&stale.sink, stale.tables.as_deref()),
+            SinkCommand::Repair {
+                stale,
+                dry_run: false,
+            } => stale.repair(),
             SinkCommand::Ack(stale) => stale.acknowledge(),
             SinkCommand::Remove { sink, confirm } => match confirm
                 .proceed("Remove it?", || sink.standing("Its position will be lost."))?

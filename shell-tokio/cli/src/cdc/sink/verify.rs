@@ -1,0 +1,177 @@
+//! Compares a sink's tables with their topics, for `sink verify` and `sink repair --dry-run`.
+
+use anyhow::{Result, anyhow, bail};
+use clap::Args;
+use kingbus_admin_api::cdc::{SinkDetails, VerifyTable};
+use kingbus_admin_api::endpoints;
+use kingbus_api::sink_tables::{
+    SinkTable, TableState, TopicDifferences, VerifiedTable, VerifyResult,
+};
+use kingbus_base::text::printable;
+use kingbus_schema::Selection;
+use serde_json::json;
+
+use super::Named;
+use super::text::compares;
+use crate::terminal::output::{Incomplete, done, message};
+use crate::terminal::progress::show;
+
+#[derive(Args, Debug)]
+pub(crate) struct VerifyArgs {
+    #[command(flatten)]
+    sink: Named,
+    /// Tables, such as 'shop.orders' [default: all]
+    #[arg(long, value_name = "PATTERNS")]
+    tables: Option<String>,
+}
+
+impl VerifyArgs {
+    pub(super) fn run(&self) -> Result<()> {
+        let name = &self.sink.name;
+        let SinkDetails {
+            settings, tables, ..
+        } = self.sink.details()?.parse()?;
+        if settings.kafka.is_none() {
+            bail!(
+                "Sink '{name}' has a webhook, which cannot be read back. Only Kafka sinks can be verified."
+            );
+        }
+        let names = select(tables, self.tables.as_deref())?;
+        if names.is_empty() {
+            bail!("Sink '{name}' has no such tables. `kingbus sink show {name}` lists them.");
+        }
+        let all = compare(&self.sink, names)?;
+        let count = |result| all.iter().filter(|table| table.result == result).count();
+        let equal = count(VerifyResult::Equal);
+        let different = count(VerifyResult::Different);
+        let unchecked = all.len() - equal - different;
+        let mut text = String::from_iter(all.iter().map(describe));
+        text += &format!("Equal: {equal}. Different: {different}. Not checked: {unchecked}.");
+        done(&text, json!({ "tables": all }))?;
+        if let Some(first) = all
+            .iter()
+            .find(|table| table.result == VerifyResult::Different)
+        {
+            bail!(
+                "{different} table(s) differ from their topics. To repair one, run `kingbus sink repair {name} \
+                 --tables '{}'`.",
+                printable(&first.table).replace('\'', r"'\''")
+            );
+        }
+        if unchecked > 0 {
+            return Err(Incomplete(format!("{unchecked} table(s) were not checked.")).into());
+        }
+        Ok(())
+    }
+}
+
+/// Shows what a repair of these tables, or else of the stale ones, would send.
+pub(super) fn dry_run(sink: &Named, patterns: Option<&str>) -> Result<()> {
+    let SinkDetails {
+        settings,
+        mut tables,
+        ..
+    } = sink.details()?.parse()?;
+    tables.retain(|table| patterns.is_some() || table.state == TableState::Stale);
+    let names = select(tables, patterns)?;
+    if names.is_empty() {
+        return message(&format!("Sink '{}' has nothing to repair.", sink.name));
+    }
+    if !compares(&settings) {
+        return message(&format!(
+            "A repair would send all rows of {}.",
+            printable(&names.join(", "))
+        ));
+    }
+    let all = compare(sink, names)?;
+    let text = String::from_iter(
+        all.iter()
+            .map(|table| describe(table) + &consequence(table)),
+    );
+    done(&(text + "Nothing was sent."), json!({ "tables": all }))
+}
+
+/// Returns the names of single tables. A group's tables are also listed on their own.
+fn select(tables: Vec<SinkTable>, patterns: Option<&str>) -> Result<Vec<String>> {
+    let given: Selection = patterns
+        .unwrap_or_default()
+        .parse()
+        .map_err(|error| anyhow!("--tables: {error}"))?;
+    let is_given = |name: &String| {
+        let tables = name
+            .parse::<Selection>()
+            .ok()
+            .and_then(|name| name.as_set());
+        tables.is_some_and(|tables| tables.table().is_some() && given.covers(&tables))
+    };
+    Ok(tables
+        .into_iter()
+        .map(|table| table.table)
+        .filter(is_given)
+        .collect())
+}
+
+fn compare(sink: &Named, names: Vec<String>) -> Result<Vec<VerifiedTable>> {
+    let client = sink.node.client()?;
+    let mut all = Vec::new();
+    for table in names {
+        show(&format!("Comparing {}", printable(&table)));
+        let verified = client.scan(
+            &endpoints::VERIFY_SINK
+                .body(&VerifyTable { table })
+                .of(&sink.name),
+        );
+        show("");
+        all.push(verified?.parse()?);
+    }
+    Ok(all)
+}
+
+fn describe(table: &VerifiedTable) -> String {
+    let TopicDifferences {
+        rows,
+        missing,
+        different,
+        leftover,
+        examples,
+        ..
+    } = &table.differences;
+    let result = match &table.reason {
+        Some(reason) => format!("not checked: {reason}"),
+        None if examples.is_empty() => format!("equal, {rows} row(s)"),
+        None => format!(
+            "{missing} missing, {different} different, {leftover} leftover, of {rows} row(s)"
+        ),
+    };
+    let mut text = format!("{}: {}\n", printable(&table.table), printable(&result));
+    for example in examples {
+        text += &format!("  {} {}\n", example.kind, printable(&example.key));
+    }
+    text
+}
+
+fn consequence(table: &VerifiedTable) -> String {
+    let TopicDifferences {
+        missing,
+        different,
+        leftover,
+        undeletable,
+        undeletable_reason,
+        ..
+    } = &table.differences;
+    if table.reason.is_some() {
+        return String::new();
+    }
+    let kept = undeletable_reason.as_ref().map(|reason| {
+        format!(
+            " It would leave {undeletable} old row(s), because {}.",
+            printable(reason)
+        )
+    });
+    format!(
+        "  A repair would send {} upsert(s) and {} delete(s).{}\n",
+        missing + different,
+        leftover - undeletable,
+        kept.unwrap_or_default()
+    )
+}
