@@ -70,7 +70,9 @@ impl ReadBack {
 
     /// Returns false unless these tables are the one that is compared.
     pub(crate) fn start_sweep(&mut self, tables: &TableSet) -> bool {
-        let is_compared = matches!(tables, TableSet::Table(name) if self.table().is_some_and(|own| **own == *name));
+        let is_compared = self
+            .table()
+            .is_some_and(|own| matches!(tables, TableSet::Table(name) if **own == *name));
         if is_compared {
             self.advance(Stage::Filtering, Stage::SweepDue);
         }

@@ -111,7 +111,9 @@ fn key(id: i32) -> Bytes {
 
 fn row(id: i32, after: Value) -> Record {
     let Request { table, topic, .. } = request(Purpose::Repair);
-    let value = json!({ "scn": 1, "gtid": "g", "database": "d", "table": "t", "op": "insert", "after": after });
+    let value = json!({
+        "scn": 1, "gtid": "g", "database": "d", "table": "t", "op": "insert", "after": after,
+    });
     Record {
         route: Arc::new(Route {
             topic,

@@ -74,7 +74,10 @@ impl CdcHealth {
                         .marks()
                         .map(|(tables, mark)| mark.describe(tables)),
                 );
-                report.warning = stale_text(delivery).or(report.warning);
+                report.warning = match (stale_text(delivery), report.warning) {
+                    (Some(stale), Some(own)) => Some(format!("{stale}. {own}")),
+                    (stale, own) => stale.or(own),
+                };
             }
             SinkStatus {
                 name: name.clone(),

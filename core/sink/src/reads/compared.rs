@@ -87,7 +87,10 @@ impl Reads {
             }
         };
         self.read_back.stop();
-        info!(sink = self.config.name, table = %tables, missing, different, leftover, "compared a table with its topic");
+        info!(
+            sink = self.config.name, table = %tables, missing, different, leftover,
+            "compared a table with its topic"
+        );
         let Some(reason) = undeletable_reason else {
             self.unswept.take_if(|(unswept, _)| *unswept == tables);
             return self.store(DeliveryChange::EndRead {
@@ -96,8 +99,8 @@ impl Reads {
             });
         };
         let text = format!(
-            "cannot delete {undeletable} old row(s) of {tables}, because {reason}. Delete the topic, clear the \
-             table at its consumers and repair it again, or acknowledge the table"
+            "cannot delete {undeletable} old row(s) of {tables}, because {reason}. Delete the topic, clear \
+             the table at its consumers and repair it again, or acknowledge the table"
         );
         self.report(tables.clone(), text);
         self.store(DeliveryChange::EndRead {
