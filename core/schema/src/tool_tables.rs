@@ -5,6 +5,7 @@ use crate::filter::shadow;
 
 /// The default database of Percona Toolkit.
 const TOOLKIT_DATABASE: &str = "percona";
+const TOOLKIT_TABLES: [&str; 2] = ["checksums", "heartbeat"];
 
 /// The tables of pt-table-checksum and pt-heartbeat can have any name. Each has one of these columns.
 const TELLING_COLUMNS: [&str; 3] = ["this_crc", "exec_master_log_pos", "exec_source_log_pos"];
@@ -12,5 +13,14 @@ const TELLING_COLUMNS: [&str; 3] = ["this_crc", "exec_master_log_pos", "exec_sou
 pub fn contains<'a>((database, table): &Name, mut columns: impl Iterator<Item = &'a str>) -> bool {
     database == TOOLKIT_DATABASE
         || shadow::originals(table).next().is_some()
+        || columns.any(|column| TELLING_COLUMNS.contains(&column))
+}
+
+/// Like [`contains`], but only for a table that cannot be the user's, and so has no triggers or children.
+pub fn is_bookkeeping<'a>(
+    (database, table): &Name,
+    mut columns: impl Iterator<Item = &'a str>,
+) -> bool {
+    database == TOOLKIT_DATABASE && TOOLKIT_TABLES.contains(&&**table)
         || columns.any(|column| TELLING_COLUMNS.contains(&column))
 }

@@ -261,6 +261,15 @@ fn check_marks(version: Version) {
     let sent = lines(&receiver.lock().expect("no panic").accepted);
     let mut tables = sent.iter().filter_map(|line| line["table"].as_str());
     assert!(tables.all(|table| !table.starts_with('_')));
+
+    run_script(
+        &stage,
+        "CREATE TABLE percona.own (n INT); CREATE TRIGGER percona.copy AFTER INSERT ON percona.own FOR EACH \
+         ROW UPDATE d.t0 SET n = NEW.n; SET binlog_format = STATEMENT; INSERT INTO percona.own VALUES (9)",
+    );
+    stage
+        .node()
+        .wait_output(&["sink", "show", "s"], "d.t0: stale");
 }
 
 #[test]

@@ -1,7 +1,6 @@
 //! Handles query events: transaction control, DDL and statement-format writes.
 
 use kingbus_binlog::event::Query;
-use kingbus_schema::filter::shadow;
 use kingbus_schema::{Ddl, Name, Statement, fold_case, service_tables, target, tool_tables};
 
 use super::decoder::{Decoder, Pending, Purpose};
@@ -57,10 +56,7 @@ impl Decoder {
             }
             StatementKind::Change => {
                 let target = self.only_target(&statement);
-                let is_bookkeeping = |name: &&Name| {
-                    self.is_tool_table(name) && shadow::originals(&name.1).next().is_none()
-                };
-                match target.as_ref().filter(is_bookkeeping) {
+                match target.as_ref().filter(|name| self.is_bookkeeping(name)) {
                     Some(table) => self.report_tool_statement(table.clone()),
                     None => self.report_statement(accessed_databases(query)),
                 }
@@ -113,10 +109,18 @@ impl Decoder {
     /// A table that is selected alone is the user's.
     fn is_tool_table(&self, name: &Name) -> bool {
         let filter = &self.tables.scope.filter;
-        let (definition, _) = self.schema.at(name, self.scn().number());
-        let columns = definition.iter().flat_map(|known| &known.columns);
         filter.single_table().as_ref() != Some(name)
-            && tool_tables::contains(name, columns.map(|column| &*column.name))
+            && tool_tables::contains(name, self.columns(name))
+    }
+
+    fn is_bookkeeping(&self, name: &Name) -> bool {
+        self.is_tool_table(name) && tool_tables::is_bookkeeping(name, self.columns(name))
+    }
+
+    fn columns(&self, name: &Name) -> impl Iterator<Item = &str> {
+        let (definition, _) = self.schema.at(name, self.scn().number());
+        let columns = definition.into_iter().flat_map(|known| &known.columns);
+        columns.map(|column| &*column.name)
     }
 
     fn is_service_write(&self, statement: &Statement<'_>) -> bool {
