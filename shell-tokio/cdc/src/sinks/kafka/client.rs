@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use kingbus_sink::Config;
 use kingbus_sink::worker::FenceError;
+use kingbus_sink::{Config, kafka};
 use rdkafka::config::{FromClientConfigAndContext, RDKafkaLogLevel};
 use rdkafka::consumer::{BaseConsumer, ConsumerContext};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode as Code};
@@ -56,13 +56,7 @@ pub(super) struct Callbacks {
     has_lost_controller: AtomicBool,
 }
 
-#[derive(Clone)]
-pub(super) struct FailedRecords {
-    /// The index of the first one.
-    pub(super) first: usize,
-    /// The index and error of the first one that is not a mere consequence, if there is one.
-    pub(super) cause: (usize, Error),
-}
+pub(super) type FailedRecords = kafka::FailedRecords<Error>;
 
 impl Connector {
     pub(super) fn new(config: Arc<Config>, sink_id: u64, tokens: Option<TokenSource>) -> Connector {
@@ -162,7 +156,9 @@ impl Connector {
     /// Replaces a timeout with the underlying connection error.
     pub(super) fn explain(&self, error: Error) -> Error {
         let cause = lock(&self.connection_error).clone();
-        cause.filter(|_| error.is_unreachable()).unwrap_or(error)
+        cause
+            .filter(|_| error.class().is_unanswered())
+            .unwrap_or(error)
     }
 
     fn create<C: FromClientConfigAndContext<Callbacks>>(
@@ -247,7 +243,9 @@ impl Producer {
         request: impl FnOnce(Native<'_>) -> Result<T, Error>,
     ) -> Result<T, Error> {
         let result = request(self.native());
-        let is_lost = result.as_ref().is_err_and(Error::is_unreachable);
+        let is_lost = result
+            .as_ref()
+            .is_err_and(|error| error.class().is_unanswered());
         self.0
             .context()
             .has_lost_controller
@@ -393,18 +391,12 @@ impl Callbacks {
     }
 
     fn fail(&self, index: usize, error: Error) {
+        let new = FailedRecords::new(index, error.class(), error);
         let mut failed = lock(&self.failed);
-        let Some(FailedRecords { first, cause }) = &mut *failed else {
-            *failed = Some(FailedRecords {
-                first: index,
-                cause: (index, error),
-            });
-            return;
-        };
-        *first = index.min(*first);
-        if (error.is_consequence(), index) < (cause.1.is_consequence(), cause.0) {
-            *cause = (index, error);
-        }
+        *failed = Some(match failed.take() {
+            Some(earlier) => earlier.merge(new),
+            None => new,
+        });
     }
 
     fn connection_failed(&self, code: Code, reason: &str) {

@@ -1,9 +1,10 @@
-//! Keeps the broker's reason for an error, classifies it, and adds advice that fits the sink's settings.
+//! Keeps the broker's reason for an error, and adds advice that fits the sink's settings.
 
 use std::fmt;
 
 use kingbus_api::sink_settings::SinkSettings;
 use kingbus_base::text::printable;
+use kingbus_sink::kafka::ErrorClass;
 use kingbus_sink::{Config, Failure, TopicRole};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode as Code};
 
@@ -128,48 +129,12 @@ impl Error {
         error.advise(advice)
     }
 
-    /// Whether no broker has answered.
-    pub(super) fn is_unreachable(&self) -> bool {
-        matches!(
-            self.code,
-            Code::OperationTimedOut
-                | Code::TimedOutQueue
-                | Code::MessageTimedOut
-                | Code::BrokerTransportFailure
-                | Code::AllBrokersDown
-        )
-    }
-
-    /// Whether a record has failed only because something else did.
-    pub(super) fn is_consequence(&self) -> bool {
-        matches!(
-            self.code,
-            Code::PurgeQueue
-                | Code::PurgeInflight
-                | Code::State
-                | Code::Fatal
-                | Code::OutOfOrderSequenceNumber
-        )
+    pub(super) fn class(&self) -> ErrorClass {
+        ErrorClass::of(self.code as i32)
     }
 
     pub(super) fn into_failure(self) -> Failure {
-        let Error { code, text } = self;
-        match code {
-            Code::MessageSizeTooLarge
-            | Code::MessageBatchTooLarge
-            | Code::InvalidRecord
-            | Code::InvalidDifferentRecord
-            | Code::InvalidMessage
-            | Code::InvalidTopic => Failure::Rejected(text),
-            // The broker also fences a producer whose transaction has timed out.
-            Code::MessageTimedOut | Code::Fenced | Code::InvalidProducerEpoch => {
-                Failure::TimedOut {
-                    text,
-                    retry_after_ms: 0,
-                }
-            }
-            _ => Failure::transient(text),
-        }
+        self.class().failure(self.text)
     }
 }
 
@@ -195,5 +160,13 @@ impl From<KafkaError> for Error {
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.text)
+    }
+}
+
+#[test]
+fn classified_codes_are_the_librarys() {
+    for (number, name) in ErrorClass::codes() {
+        let code = rdkafka::types::RDKafkaRespErr::try_from(number).map(Code::from);
+        assert_eq!(format!("{:?}", code.expect("a code")), name);
     }
 }

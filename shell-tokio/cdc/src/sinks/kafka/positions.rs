@@ -46,7 +46,7 @@ pub(super) fn write(producer: &Producer, key: &str, value: Bytes) -> Result<(), 
     };
     producer.produce(message, 0);
     match producer.flush()? {
-        Some(failed) => Err(producer.last_error().unwrap_or(failed.cause.1)),
+        Some(failed) => Err(producer.last_error().unwrap_or(failed.error)),
         None => Ok(()),
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kingbus_sink::comparison::{Request, TopicRecord};
+use kingbus_sink::kafka::{ErrorClass, Step};
 use kingbus_sink::worker::FenceError;
 use kingbus_sink::{Batch, Failure, Guarantee, Outcome, Partition, Record, TopicState};
 use tokio::sync::mpsc;
@@ -129,14 +130,11 @@ impl Session {
             self.producer = Some(self.connect(None).map_err(transient)?);
         }
         let prepared = self.prepare(&batch.records);
-        let records = match &prepared {
-            Ok(()) => &batch.records,
-            Err(_) if batch.is_transaction => return prepared,
-            Err((failed, _)) => &batch.records[..*failed],
+        let Some(records) = batch.deliverable(&prepared) else {
+            return prepared;
         };
         let producer = self.producer.take().expect("it has connected");
         if let Err(failure) = deliver(&producer, records, batch) {
-            // Its sequence numbers have a gap, and its requests may still arrive.
             if batch.is_transaction {
                 producer.abort();
             }
@@ -185,9 +183,29 @@ impl Session {
 fn deliver(producer: &Producer, records: &[Record], batch: &Batch) -> Outcome {
     // A failure must not leave records in flight, which could arrive after their retries.
     let partitions = count_partitions(producer, records).map_err(transient)?;
-    if batch.is_transaction {
-        producer.begin().map_err(transient)?;
+    for step in batch.steps() {
+        match step {
+            Step::Begin => producer.begin().map_err(transient)?,
+            Step::Produce => produce(producer, records, &partitions),
+            Step::CheckTopics => check_topics(producer, records)?,
+            Step::Flush => {
+                if let Some(failed) = producer.flush().map_err(transient)? {
+                    let failure = explain(producer, records, &failed).into_failure();
+                    return Err(failed.outcome(batch.is_transaction, failure));
+                }
+            }
+            Step::WritePosition(value) => {
+                positions::write(producer, &producer.connector().transactional_id, value)
+                    .map_err(|error| transient(positions::topic(producer).explain(error)))?;
+            }
+            Step::Commit => producer.commit().map_err(transient)?,
+        }
     }
+    Ok(())
+}
+
+/// The flush reports any failure.
+fn produce(producer: &Producer, records: &[Record], partitions: &HashMap<&str, i32>) {
     for (index, record) in records.iter().enumerate() {
         let produce = |partition| producer.produce(message(record, partition), index);
         let is_queued = match record.route.partition {
@@ -199,30 +217,6 @@ fn deliver(producer: &Producer, records: &[Record], batch: &Batch) -> Outcome {
             break;
         }
     }
-    // The library would wait for a deleted topic until the transaction times out, and not name it.
-    if batch.is_transaction
-        && !producer
-            .drains_within(TOPIC_CHECK_DELAY)
-            .map_err(transient)?
-    {
-        check_topics(producer, records)?;
-    }
-    if let Some(failed) = producer.flush().map_err(transient)? {
-        return Err(blame(producer, records, failed, batch.is_transaction));
-    }
-    // It goes last, so that not even a torn transaction commits a position without its records.
-    if let Some(value) = &batch.position_record {
-        positions::write(
-            producer,
-            &producer.connector().transactional_id,
-            value.clone(),
-        )
-        .map_err(|error| transient(positions::topic(producer).explain(error)))?;
-    }
-    if batch.is_transaction {
-        producer.commit().map_err(transient)?;
-    }
-    Ok(())
 }
 
 /// Returns the partition count of each topic that gets a marker.
@@ -242,8 +236,13 @@ fn count_partitions<'a>(
     Ok(counts)
 }
 
-/// Fails if a topic has been deleted.
 fn check_topics(producer: &Producer, records: &[Record]) -> Outcome {
+    if producer
+        .drains_within(TOPIC_CHECK_DELAY)
+        .map_err(transient)?
+    {
+        return Ok(());
+    }
     let mut seen = HashSet::new();
     for record in records
         .iter()
@@ -264,20 +263,12 @@ fn check_topics(producer: &Producer, records: &[Record]) -> Outcome {
     Ok(())
 }
 
-fn blame(
-    producer: &Producer,
-    records: &[Record],
-    failed: FailedRecords,
-    is_transaction: bool,
-) -> (usize, Failure) {
-    let (index, error) = failed.cause;
-    if error.is_consequence() {
-        return transient(producer.last_error().unwrap_or(error));
+fn explain(producer: &Producer, records: &[Record], failed: &FailedRecords) -> Error {
+    let error = failed.error.clone();
+    if failed.class == ErrorClass::Consequence {
+        return producer.last_error().unwrap_or(error);
     }
-    let failure = topic_of(producer, &records[index])
-        .explain(error)
-        .into_failure();
-    (if is_transaction { index } else { failed.first }, failure)
+    topic_of(producer, &records[failed.culprit]).explain(error)
 }
 
 fn message(record: &Record, partition: Option<i32>) -> Message<'_> {
