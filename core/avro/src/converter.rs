@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
+use std::sync::Arc;
 
 use kingbus_base::fingerprint::Fingerprint;
 use kingbus_cdc::routing::Routing;
+use kingbus_schema::Name;
 use kingbus_sink::{AvroNames, Config, Partition, Record, RecordKind};
 use serde::de::IgnoredAny;
 use serde_json::{Deserializer, Value, json};
@@ -17,6 +19,8 @@ use crate::{Error, datum, names, schema};
 const SCHEMA_BYTES_MAX: usize = 8 << 20;
 /// IDs are small and cost a request, so they are kept longer.
 const IDS_MAX: usize = 1 << 17;
+/// Each keeps a schema in memory.
+const DATUM_IDS_MAX: usize = 1 << 10;
 
 const MARKER: &str = "kingbus.Marker";
 pub(crate) const MAGIC_BYTE: u8 = 0;
@@ -49,6 +53,8 @@ pub struct Converter {
     schema_bytes: usize,
     /// By the fingerprints of the subject and the Avro schema.
     ids: BTreeMap<(u64, u64), u32>,
+    /// The Connect schema of each table's latest datum, and its ID.
+    datum_ids: BTreeMap<Arc<Name>, (Arc<[u8]>, u32)>,
 }
 
 #[derive(Debug)]
@@ -57,6 +63,9 @@ struct Parsed {
     /// Of the Avro schema.
     fingerprint: u64,
 }
+
+/// A schema's ID, or what has to be registered first.
+type Lookup = Result<u32, Registration>;
 
 impl Converter {
     pub fn new(config: &Config) -> Converter {
@@ -67,6 +76,7 @@ impl Converter {
             schemas: BTreeMap::new(),
             schema_bytes: 0,
             ids: BTreeMap::new(),
+            datum_ids: BTreeMap::new(),
         }
     }
 
@@ -78,6 +88,12 @@ impl Converter {
         if message.is_empty() || record.route.is_dead_letter || record.kind == RecordKind::Leftover
         {
             return Ok(Converted::Unchanged);
+        }
+        if let (Part::Value, Some(schema)) = (part, &record.avro_schema) {
+            return Ok(match self.datum_id(record, schema)? {
+                Ok(id) => Converted::Message([&header(id), message].concat()),
+                Err(registration) => Converted::NeedsId(registration),
+            });
         }
         let marker;
         if record.kind == RecordKind::Marker {
@@ -91,26 +107,15 @@ impl Converter {
                 self.cached(message).expect("it was just added")
             }
         };
-
-        let mut first_id = None;
-        for subject in self.subjects(record, part, &parsed.connect) {
-            let Some(id) = self
-                .ids
-                .get(&(Fingerprint::of(&subject), parsed.fingerprint))
-            else {
-                let schema = schema::translate(&parsed.connect, self.names)?;
-                return Ok(Converted::NeedsId(Registration { subject, schema }));
-            };
-            first_id.get_or_insert(id);
-        }
-        let id = first_id.expect("there is a subject");
-
+        let id = match self.id(record, part, parsed)? {
+            Ok(id) => id,
+            Err(registration) => return Ok(Converted::NeedsId(registration)),
+        };
         let payload = str::from_utf8(rest)
             .ok()
             .and_then(|rest| rest.strip_suffix('}'));
         let mut out = Vec::with_capacity(rest.len());
-        out.push(MAGIC_BYTE);
-        out.extend(id.to_be_bytes());
+        out.extend(header(id));
         datum::put(&mut out, &parsed.connect, payload.ok_or(Error::NoSchema)?)?;
         Ok(Converted::Message(out))
     }
@@ -122,6 +127,43 @@ impl Converter {
         let Registration { subject, schema } = registration;
         self.ids
             .insert((Fingerprint::of(subject), Fingerprint::of(schema)), id);
+    }
+
+    fn datum_id(&mut self, record: &Record, schema: &Arc<[u8]>) -> Result<Lookup, Error> {
+        let table = &record.route.table;
+        if let Some((known, id)) = self.datum_ids.get(table)
+            && (Arc::ptr_eq(known, schema) || known == schema)
+        {
+            return Ok(Ok(*id));
+        }
+        let start = [BEFORE_SCHEMA, schema, BEFORE_PAYLOAD].concat();
+        if self.cached(&start).is_none() {
+            self.parse_schema(&start)?;
+        }
+        let (parsed, _) = self.cached(&start).expect("it has been added");
+        let lookup = self.id(record, Part::Value, parsed)?;
+        if let Ok(id) = lookup {
+            if self.datum_ids.len() >= DATUM_IDS_MAX {
+                self.datum_ids.clear();
+            }
+            self.datum_ids.insert(table.clone(), (schema.clone(), id));
+        }
+        Ok(lookup)
+    }
+
+    fn id(&self, record: &Record, part: Part, parsed: &Parsed) -> Result<Lookup, Error> {
+        let mut first_id = None;
+        for subject in self.subjects(record, part, &parsed.connect) {
+            let Some(id) = self
+                .ids
+                .get(&(Fingerprint::of(&subject), parsed.fingerprint))
+            else {
+                let schema = schema::translate(&parsed.connect, self.names)?;
+                return Ok(Err(Registration { subject, schema }));
+            };
+            first_id.get_or_insert(*id);
+        }
+        Ok(Ok(first_id.expect("there is a subject")))
     }
 
     /// Follows Confluent's `TopicNameStrategy`. A marker cannot be a version of a table's schema, so a topic
@@ -146,7 +188,10 @@ impl Converter {
         let (first, second) = match self.names {
             AvroNames::Legacy => (self.legacy_subject(record, part), None),
             AvroNames::Standard if record.kind == RecordKind::Marker => (by_record(), None),
-            AvroNames::Standard => (format!("{topic}-{part}"), self.has_markers.then(by_record)),
+            AvroNames::Standard => (
+                [topic, "-", part].concat(),
+                self.has_markers.then(by_record),
+            ),
         };
         [first].into_iter().chain(second)
     }
@@ -197,6 +242,11 @@ impl Converter {
             .insert([BEFORE_SCHEMA, json, BEFORE_PAYLOAD].concat(), parsed);
         Ok(())
     }
+}
+
+fn header(id: u32) -> [u8; 5] {
+    let [a, b, c, d] = id.to_be_bytes();
+    [MAGIC_BYTE, a, b, c, d]
 }
 
 /// In JSON, a marker's schema is null.

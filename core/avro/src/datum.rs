@@ -1,18 +1,13 @@
-//! Writes a JSON payload in Avro's binary encoding.
-//!
-//! Records, unions and collections are sequences of primitives, so this walks the Connect schema and passes
-//! only primitives to `apache-avro`. That needs no tree of values for each record, and no second schema in
-//! the cache.
+//! Writes a JSON payload in Avro's binary encoding. That is needed for keys, DDL and markers, since the
+//! change stream encodes the value of a row itself.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::str::FromStr;
 
-use apache_avro::Schema;
-use apache_avro::schema::NamesRef;
-use apache_avro::writer::datum::write_avro_datum_ref;
 use base64::prelude::{BASE64_STANDARD, Engine};
-use serde::{Deserialize, Serialize};
+use kingbus_rows::avro::{put_branch, put_bytes, put_literal, put_long, start_block};
+use kingbus_rows::connect::Literal;
+use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use crate::Error;
@@ -26,20 +21,15 @@ type Members<'a> = BTreeMap<Text<'a>, &'a RawValue>;
 
 /// Appends a value that is not null.
 pub(crate) fn put(out: &mut Vec<u8>, schema: &ConnectSchema, json: &str) -> Result<(), Error> {
+    let mut scalar = |literal| put_literal(out, literal, json).ok_or_else(wrong_type);
     match schema.kind {
-        Kind::Boolean => put_primitive(out, &Schema::Boolean, literal::<bool>(json)?),
-        Kind::Int8 | Kind::Int16 | Kind::Int32 => {
-            put_primitive(out, &Schema::Int, literal::<i32>(json)?)
-        }
-        Kind::Int64 => put_long(out, literal(json)?),
-        Kind::Float => put_primitive(out, &Schema::Float, literal::<f32>(json)?),
-        Kind::Double => put_primitive(out, &Schema::Double, literal::<f64>(json)?),
-        Kind::String => put_primitive(out, &Schema::String, parse::<Text<'_>>(json)?.0),
-        Kind::Bytes => {
-            let bytes = bytes(json)?;
-            put_long(out, bytes.len() as i64);
-            out.extend(bytes);
-        }
+        Kind::Boolean => scalar(Literal::Boolean)?,
+        Kind::Int8 | Kind::Int16 | Kind::Int32 => scalar(Literal::Int32)?,
+        Kind::Int64 => scalar(Literal::Int64)?,
+        Kind::Float => scalar(Literal::Float)?,
+        Kind::Double => scalar(Literal::Double)?,
+        Kind::String => scalar(Literal::String)?,
+        Kind::Bytes => scalar(Literal::Bytes)?,
         Kind::Array => {
             let items: Vec<&RawValue> = parse(json)?;
             start_block(out, items.len());
@@ -52,7 +42,7 @@ pub(crate) fn put(out: &mut Vec<u8>, schema: &ConnectSchema, json: &str) -> Resu
             let members: Members<'_> = parse(json)?;
             start_block(out, members.len());
             for (key, value) in members {
-                put_primitive(out, &Schema::String, key.0);
+                put_bytes(out, key.0.as_bytes());
                 put_nullable(out, schema.items()?, value.get())?;
             }
             put_long(out, 0);
@@ -72,7 +62,7 @@ pub(crate) fn put(out: &mut Vec<u8>, schema: &ConnectSchema, json: &str) -> Resu
 fn put_nullable(out: &mut Vec<u8>, schema: &ConnectSchema, json: &str) -> Result<(), Error> {
     let is_null = json == "null";
     if schema.optional {
-        put_long(out, i64::from(is_null != schema.is_null_first()));
+        put_branch(out, is_null, !schema.is_null_first());
     }
     if !is_null {
         put(out, schema, json)
@@ -87,29 +77,9 @@ fn put_nullable(out: &mut Vec<u8>, schema: &ConnectSchema, json: &str) -> Result
     }
 }
 
-/// An empty collection has no block, only the final zero.
-fn start_block(out: &mut Vec<u8>, items: usize) {
-    if items > 0 {
-        put_long(out, items as i64);
-    }
-}
-
-fn put_long(out: &mut Vec<u8>, number: i64) {
-    put_primitive(out, &Schema::Long, number);
-}
-
-fn put_primitive(out: &mut Vec<u8>, schema: &Schema, value: impl Serialize) {
-    write_avro_datum_ref(schema, &NamesRef::new(), &value, out).expect("the types match");
-}
-
 pub(crate) fn bytes(json: &str) -> Result<Vec<u8>, Error> {
     let Text(base64) = parse(json)?;
     BASE64_STANDARD.decode(&*base64).map_err(|_| wrong_type())
-}
-
-/// serde_json can be off by one bit when it parses a float.
-fn literal<T: FromStr>(json: &str) -> Result<T, Error> {
-    json.parse().map_err(|_| wrong_type())
 }
 
 fn parse<'a, T: Deserialize<'a>>(json: &'a str) -> Result<T, Error> {

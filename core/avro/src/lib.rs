@@ -1,11 +1,10 @@
-//! Converts a sink's records from Kafka Connect's JSON to Avro, as Confluent's `AvroConverter` would.
+//! Brings a sink's records into the wire format of Confluent's `AvroConverter`.
 //!
 //! ```text
-//! {"schema": ..., "payload": ...}
-//!        │               └──────────────────────────────┐
-//!        v                                              v
-//!   Avro schema ──> schema registry ──> 0x00, ID (4 bytes), Avro datum
+//! Kafka Connect schema ──> Avro schema ──> schema registry ──> 0x00, ID (4 bytes), Avro datum
 //! ```
+//!
+//! A row's value arrives as a datum. Keys, DDL records and markers arrive as Kafka Connect's JSON.
 
 #![forbid(unsafe_code)]
 

@@ -52,7 +52,7 @@ impl Sink {
     }
 }
 
-fn record(value: impl Into<Vec<u8>>) -> Record {
+pub(crate) fn record(value: impl Into<Vec<u8>>) -> Record {
     Record {
         route: Arc::new(Route {
             topic: "topic".into(),
@@ -65,6 +65,7 @@ fn record(value: impl Into<Vec<u8>>) -> Record {
         id: "1/1".into(),
         key: Default::default(),
         value: value.into().into(),
+        avro_schema: None,
         headers: None,
     }
 }

@@ -2,3 +2,4 @@
 
 mod conversion;
 mod registry;
+mod rows;

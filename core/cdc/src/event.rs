@@ -20,6 +20,8 @@ pub enum Encoding {
     Line,
     /// Debezium's Kafka value, which has no room for kingbus's positions.
     DebeziumRecord,
+    /// The same, except that a row's value is an Avro datum. It needs Debezium's exact schemas.
+    Avro,
 }
 
 #[derive(Clone, Debug)]
@@ -70,6 +72,8 @@ pub struct Change {
     /// Empty for a row without a key.
     pub key: Bytes,
     pub value: Bytes,
+    /// Set if the value is an Avro datum: its Kafka Connect schema, as JSON.
+    pub avro_schema: Option<Arc<[u8]>>,
     pub headers: Vec<Header>,
 }
 

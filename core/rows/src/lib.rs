@@ -1,10 +1,11 @@
-//! Decodes table maps and row images, and writes their values as JSON or SQL.
+//! Decodes table maps and row images, and writes their values as JSON, Avro or SQL.
 //!
 //! The bytes are untrusted and stored as the source sent them, so no parser here may panic on any
 //! input.
 
 #![forbid(unsafe_code)]
 
+pub mod avro;
 pub mod connect;
 pub mod error;
 mod format;

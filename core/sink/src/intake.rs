@@ -213,6 +213,7 @@ impl Intake {
                 scn: self.scn,
                 key,
                 value,
+                avro_schema: None,
                 headers: self.headers.clone(),
             };
             self.push(record, outbox);
@@ -300,6 +301,7 @@ impl Intake {
             line,
             key,
             value,
+            avro_schema,
             ..
         } = change;
         let kind = RecordKind::of(change.kind);
@@ -335,6 +337,7 @@ impl Intake {
             id,
             key,
             value,
+            avro_schema,
             headers,
         };
         self.push(record, outbox);

@@ -15,6 +15,7 @@ mod batch;
 mod batch_size;
 pub mod comparison;
 mod config;
+mod datum;
 mod intake;
 pub mod kafka;
 mod lease;

@@ -11,7 +11,7 @@ use kingbus_log::state::delivery::DeliveryChange;
 use kingbus_schema::Name;
 use serde_json::{Value, json};
 
-use crate::{StaleRules, TopicRole};
+use crate::{StaleRules, TopicRole, datum};
 
 /// A dead letter includes a value up to this length.
 const DEAD_VALUE_BYTES_MAX: usize = 16 << 10;
@@ -28,8 +28,10 @@ pub struct Record {
     pub id: String,
     /// Empty for a table without a key.
     pub key: Bytes,
-    /// A JSON object. Empty for a tombstone.
+    /// A JSON object, unless it has an `avro_schema`. Empty for a tombstone.
     pub value: Bytes,
+    /// Set if the value is an Avro datum: its Kafka Connect schema, as JSON.
+    pub avro_schema: Option<Arc<[u8]>>,
     /// Kafka headers in addition to the ID.
     pub headers: Option<Arc<[Header]>>,
 }
@@ -88,6 +90,14 @@ impl Record {
         self.id.len() + self.key.len() + self.value.len() + header_bytes
     }
 
+    /// Returns its value as it would be without Avro.
+    pub fn json_value(&self) -> Bytes {
+        match &self.avro_schema {
+            Some(schema) if !self.value.is_empty() => datum::to_json(schema, &self.value).into(),
+            Some(_) | None => self.value.clone(),
+        }
+    }
+
     pub fn topic_role(&self) -> TopicRole {
         if self.route.is_dead_letter {
             TopicRole::DeadLetters
@@ -142,8 +152,9 @@ impl Record {
 
     pub(crate) fn dead_letter(&self, topic: &str, cause: &str, bytes_max: usize) -> Record {
         // Quoting can double the value's length, and the letter must not be too large itself.
-        let value = (self.value.len() <= DEAD_VALUE_BYTES_MAX.min(bytes_max / 4))
-            .then(|| String::from_utf8_lossy(&self.value));
+        let fits = |value: &Bytes| value.len() <= DEAD_VALUE_BYTES_MAX.min(bytes_max / 4);
+        let json = fits(&self.value).then(|| self.json_value()).filter(fits);
+        let value = json.as_deref().map(String::from_utf8_lossy);
         let letter = json!({
             "id": self.id,
             "table": self.route.table_text(),
@@ -169,6 +180,7 @@ impl Record {
             key,
             headers: None,
             value: letter.to_string().into(),
+            avro_schema: None,
             ..self.clone()
         }
     }

@@ -110,6 +110,7 @@ impl Verification {
                         id: String::new(),
                         key: change.key,
                         value: change.value,
+                        avro_schema: change.avro_schema,
                         headers: None,
                     });
                 }

@@ -126,6 +126,7 @@ fn row(id: i32, after: Value) -> Record {
         id: String::new(),
         key: key(id),
         value: value.to_string().into(),
+        avro_schema: None,
         headers: Some(Arc::new([(SINK_HEADER, SINK.into())])),
     }
 }

@@ -180,6 +180,7 @@ pub(crate) fn row(kind: ChangeKind, scn: u64, key: &'static str) -> Change {
         defect: None,
         key: key.into(),
         value: "{}".into(),
+        avro_schema: None,
         headers: Vec::new(),
     }
 }

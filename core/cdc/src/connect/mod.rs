@@ -3,6 +3,8 @@
 mod schema;
 pub(crate) mod schema_change;
 
+use std::sync::Arc;
+
 use kingbus_rows::connect::{Field, escape_as_jackson};
 use kingbus_rows::table_map::{MetadataLevel, Table};
 use kingbus_rows::text::put_string;
@@ -35,7 +37,7 @@ pub fn connect_schemas(options: &StreamOptions, name: &Name) -> Option<ConnectSc
     let has_key = !selected.visible().key.is_empty();
     options.with_schema.then_some(ConnectSchemas {
         key: has_key.then_some(selected.shape.key_schema),
-        envelope: selected.shape.schema,
+        envelope: selected.shape.schema.to_vec(),
     })
 }
 
@@ -77,7 +79,7 @@ pub(crate) struct RecordStyle {
 #[derive(Debug, Default)]
 pub(crate) struct RecordShape {
     /// The schemas of the envelope and the key, if lines carry them.
-    pub(crate) schema: Vec<u8>,
+    pub(crate) schema: Arc<[u8]>,
     pub(crate) key_schema: Vec<u8>,
     /// One for each column, if the records are compatible with Debezium's.
     pub(crate) fields: Option<Vec<Field>>,
@@ -137,7 +139,7 @@ impl RecordStyle {
             table,
             fields: shape.fields.as_deref(),
         };
-        shape.schema = schemas.envelope();
+        shape.schema = schemas.envelope().into();
         shape.key_schema = schemas.key(routing.is_some());
         if self.is_compatible {
             shape.key_schema = escape_as_jackson(shape.key_schema);

@@ -1,10 +1,9 @@
 //! Writes Kafka Connect schemas as `JsonConverter` does. Types and names are those of Debezium 3.6.
 
 use kingbus_rows::Decimals;
-use kingbus_rows::connect::Field;
+use kingbus_rows::connect::{Field, Literal};
 use kingbus_rows::table_map::{Column, Kind, Table};
 use kingbus_rows::text::{close, put_name, put_string, put_text};
-use kingbus_schema::charset::Charset;
 
 use crate::routing::{TABLE_FIELD, is_legal_in_topic};
 
@@ -110,12 +109,9 @@ pub(super) fn put_fields(out: &mut Vec<u8>, files: &[&str]) {
 
 fn put_field(out: &mut Vec<u8>, column: &Column, field: Option<&Field>, optional: bool) {
     let parameter = parameter(column, field);
-    let (mut literal, semantic) = types(column, parameter.is_some());
-    if field.is_some_and(|field| field.is_widened) {
-        literal = r#""double""#;
-    }
+    let literal = field.map_or_else(|| Literal::of(column), |field| field.literal);
     out.extend_from_slice(br#"{"type":"#);
-    out.extend_from_slice(literal.as_bytes());
+    out.extend_from_slice(type_json(literal).as_bytes());
     put_optional(out, optional);
     if let (Kind::Decimal(shape), Decimals::Precise) = (column.kind, column.decimals) {
         put_string(out, "name", "org.apache.kafka.connect.data.Decimal");
@@ -126,7 +122,7 @@ fn put_field(out: &mut Vec<u8>, column: &Column, field: Option<&Field>, optional
             &shape.precision.to_string(),
         );
         out.push(b'}');
-    } else if let Some(name) = semantic {
+    } else if let Some(name) = semantic_type(column, parameter.is_some()) {
         put_string(out, "name", &format!("io.debezium.{name}"));
         out.extend_from_slice(br#","version":1"#);
         if let Some((name, value)) = parameter {
@@ -143,37 +139,44 @@ fn put_field(out: &mut Vec<u8>, column: &Column, field: Option<&Field>, optional
     out.push(b'}');
 }
 
-/// Returns a column's literal type as JSON, and its semantic type.
-fn types(column: &Column, has_members: bool) -> (&'static str, Option<&'static str>) {
-    let [int16, int32, int64] = [r#""int16""#, r#""int32""#, r#""int64""#];
-    let [string, bytes] = [r#""string""#, r#""bytes""#];
+fn type_json(literal: Literal) -> &'static str {
+    match literal {
+        Literal::Boolean => r#""boolean""#,
+        Literal::Int16 => r#""int16""#,
+        Literal::Int32 => r#""int32""#,
+        Literal::Int64 => r#""int64""#,
+        Literal::Float => r#""float""#,
+        Literal::Double => r#""double""#,
+        Literal::String => r#""string""#,
+        Literal::Bytes => r#""bytes""#,
+        Literal::Vector => VECTOR,
+        Literal::Point => POINT,
+        Literal::Geometry => GEOMETRY,
+    }
+}
+
+fn semantic_type(column: &Column, has_members: bool) -> Option<&'static str> {
     match column.kind {
-        Kind::Int(len) => match len + u8::from(column.unsigned) {
-            ..=2 => (int16, None),
-            3..=4 => (int32, None),
-            _ => (int64, None),
-        },
-        Kind::Decimal(_) if column.decimals == Decimals::Precise => (bytes, None),
-        Kind::Decimal(_) if column.decimals == Decimals::Double => (r#""double""#, None),
-        Kind::Float => (r#""float""#, None),
-        Kind::Double => (r#""double""#, None),
-        Kind::Year => (int32, Some("time.Year")),
-        Kind::Date => (int32, Some("time.Date")),
-        Kind::Time(_) | Kind::OldTime(_) => (int64, Some("time.MicroTime")),
-        Kind::DateTime(..=3) | Kind::OldDateTime(..=3) => (int64, Some("time.Timestamp")),
-        Kind::DateTime(_) | Kind::OldDateTime(_) => (int64, Some("time.MicroTimestamp")),
-        Kind::Timestamp(_) | Kind::OldTimestamp(_) => (string, Some("time.ZonedTimestamp")),
-        Kind::Bit(1) => (r#""boolean""#, None),
-        Kind::Bit(_) => (bytes, Some("data.Bits")),
-        Kind::Enum(_) => (string, has_members.then_some("data.Enum")),
-        Kind::Set(_) => (string, has_members.then_some("data.EnumSet")),
-        Kind::Char(_) if column.encoding.is_shown_as_text() => (string, None),
-        Kind::Text(_) | Kind::Char(_) if column.charset == Charset::Binary => (bytes, None),
-        Kind::Text(_) | Kind::Char(_) | Kind::Decimal(_) | Kind::Null => (string, None),
-        Kind::Json(_) => (string, Some("data.Json")),
-        Kind::Geometry(_) if column.is_point() => (POINT, Some("data.geometry.Point")),
-        Kind::Geometry(_) => (GEOMETRY, Some("data.geometry.Geometry")),
-        Kind::Vector(_) => (VECTOR, Some("data.FloatVector")),
+        Kind::Year => Some("time.Year"),
+        Kind::Date => Some("time.Date"),
+        Kind::Time(_) | Kind::OldTime(_) => Some("time.MicroTime"),
+        Kind::DateTime(..=3) | Kind::OldDateTime(..=3) => Some("time.Timestamp"),
+        Kind::DateTime(_) | Kind::OldDateTime(_) => Some("time.MicroTimestamp"),
+        Kind::Timestamp(_) | Kind::OldTimestamp(_) => Some("time.ZonedTimestamp"),
+        Kind::Bit(bits) => (bits != 1).then_some("data.Bits"),
+        Kind::Enum(_) => has_members.then_some("data.Enum"),
+        Kind::Set(_) => has_members.then_some("data.EnumSet"),
+        Kind::Json(_) => Some("data.Json"),
+        Kind::Geometry(_) if column.is_point() => Some("data.geometry.Point"),
+        Kind::Geometry(_) => Some("data.geometry.Geometry"),
+        Kind::Vector(_) => Some("data.FloatVector"),
+        Kind::Int(_)
+        | Kind::Decimal(_)
+        | Kind::Float
+        | Kind::Double
+        | Kind::Text(_)
+        | Kind::Char(_)
+        | Kind::Null => None,
     }
 }
 

@@ -10,7 +10,7 @@ use super::{Columns, Detail, Lines, Notice, TableDdl, put_times};
 use crate::connect::schema_change;
 
 /// Debezium's schemas require `source.version`.
-const VERSION: &str = "kingbus";
+pub(super) const VERSION: &str = "kingbus";
 
 impl Lines {
     /// Whether schema change records have all fields of Debezium's schema.
@@ -100,6 +100,11 @@ impl Lines {
         fields.retain(|_, value| !value.is_null());
         source
     }
+}
+
+/// Returns `source.snapshot`.
+pub(super) fn snapshot_state(is_reading: bool) -> &'static str {
+    if is_reading { "incremental" } else { "false" }
 }
 
 fn table_change(notice: &Notice<'_>, ddl: &TableDdl<'_>) -> Option<Value> {

@@ -7,6 +7,7 @@
 //!
 //! A line stays open until the next event shows whether it is the last of its transaction.
 
+mod avro;
 mod debezium;
 mod notes;
 mod notice;
@@ -68,8 +69,19 @@ impl Transaction {
 pub(crate) struct Mark {
     len: usize,
     count: u64,
-    is_wrapped: bool,
+    closing: Closing,
     recorded: recorder::Mark,
+}
+
+/// What the open line is, which decides how it ends.
+#[derive(Clone, Copy, Debug, Default)]
+enum Closing {
+    #[default]
+    Object,
+    /// An object that follows its schema.
+    Payload,
+    /// An Avro datum.
+    Datum,
 }
 
 /// Writes the lines of one consumer.
@@ -80,8 +92,9 @@ pub(crate) struct Lines {
     with_schema: bool,
     with_connection: bool,
     connection: Option<u32>,
-    /// Whether the lines are [`Encoding::DebeziumRecord`].
+    /// Whether the lines are [`Encoding::DebeziumRecord`] or [`Encoding::Avro`].
     is_debezium_record: bool,
+    is_avro: bool,
     is_debezium_compatible: bool,
     rows_only: bool,
     is_event_stream: bool,
@@ -111,8 +124,7 @@ pub(crate) struct Lines {
     /// Lines of the transaction so far, and how many of them the consumer already has.
     count: u64,
     skipped: u64,
-    /// Whether the open line is the payload of a schema.
-    is_wrapped: bool,
+    closing: Closing,
     /// The common prefix of the transaction's lines.
     head: Vec<u8>,
     /// Where Debezium's `source` starts in it.
@@ -131,7 +143,11 @@ impl Lines {
             with_schema: options.with_schema,
             with_connection: options.with_connection,
             connection: options.connection,
-            is_debezium_record: options.events == Some(Encoding::DebeziumRecord),
+            is_debezium_record: matches!(
+                options.events,
+                Some(Encoding::DebeziumRecord | Encoding::Avro)
+            ),
+            is_avro: options.events == Some(Encoding::Avro),
             is_debezium_compatible: options.is_debezium_compatible,
             recorder: options.events.map(|_| Box::default()),
             rows_only: options.rows_only,
@@ -313,7 +329,7 @@ impl Lines {
         Mark {
             len: out.len(),
             count: self.count,
-            is_wrapped: self.is_wrapped,
+            closing: self.closing,
             recorded: self
                 .recorder
                 .as_deref()
@@ -324,7 +340,8 @@ impl Lines {
 
     /// Removes the lines that were written since the mark, and returns their length.
     pub(crate) fn undo(&mut self, out: &mut Vec<u8>, mark: Mark) -> usize {
-        (self.count, self.is_wrapped) = (mark.count, mark.is_wrapped);
+        self.count = mark.count;
+        self.closing = mark.closing;
         if let Some(recorder) = &mut self.recorder {
             recorder.undo(mark.recorded);
         }
@@ -451,10 +468,11 @@ impl Lines {
         {
             put_string(out, "position", &format!("{scn}{progress}"));
         }
-        if std::mem::take(&mut self.is_wrapped) {
-            out.push(b'}');
+        match std::mem::take(&mut self.closing) {
+            Closing::Object => out.extend_from_slice(b"}\n"),
+            Closing::Payload => out.extend_from_slice(b"}}\n"),
+            Closing::Datum => out.push(b'\n'),
         }
-        out.extend_from_slice(b"}\n");
         if let Some(recorder) = &mut self.recorder {
             recorder.close(out.len() - 1);
         }
@@ -478,15 +496,17 @@ impl Lines {
     fn open(&mut self, out: &mut Vec<u8>, schema: &[u8]) -> usize {
         self.next(out);
         let start = out.len();
-        if self.count == 0 {
-            self.make_head();
+        match self.count {
+            0 if self.is_avro => self.make_avro_head(),
+            0 => self.make_head(),
+            _ => {}
         }
         self.count += 1;
         if !schema.is_empty() {
             out.extend_from_slice(b"{\"schema\":");
             out.extend_from_slice(schema);
             put_name(out, "payload");
-            self.is_wrapped = true;
+            self.closing = Closing::Payload;
         }
         start
     }
@@ -528,10 +548,8 @@ impl Lines {
             put_string(head, "name", &self.server_name);
         }
         if let Some(gtid) = of.gtid {
-            self.tsid.take_if(|(tsid, _)| *tsid != gtid.tsid);
-            let text = || (gtid.tsid, format!(",\"gtid\":\"{}", gtid.tsid.prefix()));
-            head.extend_from_slice(self.tsid.get_or_insert_with(text).1.as_bytes());
-            put_unsigned(head, gtid.gno);
+            head.extend_from_slice(br#","gtid":""#);
+            put_gtid(head, gtid, &mut self.tsid);
             head.push(b'"');
         }
         match self.format {
@@ -542,15 +560,7 @@ impl Lines {
             }
             Format::Debezium => {
                 put_times(head, us);
-                put_string(
-                    head,
-                    "snapshot",
-                    if self.is_reading {
-                        "incremental"
-                    } else {
-                        "false"
-                    },
-                );
+                put_string(head, "snapshot", debezium::snapshot_state(self.is_reading));
                 put_number(head, "server_id", of.server_id.into());
                 put_string(head, "file", &self.file);
             }
@@ -569,6 +579,13 @@ impl Lines {
             put_number(head, field, id.into());
         }
     }
+}
+
+fn put_gtid(out: &mut Vec<u8>, gtid: Gtid, last: &mut Option<(Tsid, String)>) {
+    last.take_if(|(tsid, _)| *tsid != gtid.tsid);
+    let (_, prefix) = last.get_or_insert_with(|| (gtid.tsid, gtid.tsid.prefix()));
+    out.extend_from_slice(prefix.as_bytes());
+    put_unsigned(out, gtid.gno);
 }
 
 fn put_times(out: &mut Vec<u8>, us: u64) {

@@ -5,12 +5,12 @@ use kingbus_api::sink_tables::TableSet;
 use kingbus_binlog::scn::Scn;
 use kingbus_rows::error::RowError;
 use kingbus_rows::image::Cell;
-use kingbus_rows::row::Row;
+use kingbus_rows::row::{Row, ValueEncoding};
 use kingbus_rows::table_map::MetadataLevel;
 use serde_json::json;
 
 use super::recorder::Recorder;
-use super::{Lines, Notice, Op};
+use super::{Closing, Lines, Notice, Op};
 use crate::event::{Change, ChangeKind, Defect, Event};
 use crate::snapshot::Milestone;
 use crate::table_cache::SelectedTable;
@@ -37,10 +37,21 @@ impl Lines {
         masked_defect: Option<Defect>,
     ) -> Result<(), Box<RowError>> {
         let table = row.table;
-        let start = self.open(out, &selected.shape.schema);
+        let schema = &selected.shape.schema;
+        let start = self.open(out, if self.is_avro { &[] } else { schema });
         let mut headers = Vec::new();
-        let mut written = if let Some(fields) = &selected.shape.fields {
-            let written = row.put_compatible(out, op, fields, &mut headers)?;
+        let mut written = if self.is_avro {
+            self.closing = Closing::Datum;
+            let fields = selected
+                .shape
+                .fields
+                .as_ref()
+                .expect("Avro has Debezium's schemas");
+            let written = row.put_compatible(out, op, fields, ValueEncoding::Avro, &mut headers)?;
+            self.put_avro_origin(out, table, op);
+            written
+        } else if let Some(fields) = &selected.shape.fields {
+            let written = row.put_compatible(out, op, fields, ValueEncoding::Json, &mut headers)?;
             self.put_origin(out, row, op);
             written
         } else if self.is_debezium_record {
@@ -68,9 +79,11 @@ impl Lines {
             masked_defect.or(is_partial(row).then_some(Defect::PartialImage))
         };
         let change = self.change(kind, &table.database, &table.name, written.key.into());
+        let avro_schema = self.is_avro.then(|| schema.clone());
         self.recorder().open(
             Event::Change(Change {
                 defect,
+                avro_schema,
                 headers,
                 ..change
             }),
@@ -119,6 +132,7 @@ impl Lines {
             defect: None,
             key,
             value: Bytes::new(),
+            avro_schema: None,
             headers: Vec::new(),
         }
     }

@@ -86,7 +86,7 @@ pub struct StreamOptions {
     /// Debezium's `topic.prefix`.
     pub server_name: Option<String>,
     pub decimals: Decimals,
-    /// Write exactly Debezium's keys and schemas. It needs [`Encoding::DebeziumRecord`].
+    /// Write exactly Debezium's keys and schemas. It does not work with [`Encoding::Line`].
     pub is_debezium_compatible: bool,
     /// Decides which of a Kafka sink's keys name their table.
     pub routing: Option<Routing>,

@@ -2,9 +2,11 @@
 //! format, whose released bytes cannot change.
 
 mod default;
+mod literal;
 
 use std::fmt::LowerExp;
 
+pub use self::literal::Literal;
 use crate::Decimals;
 use crate::table_map::{Column, Kind};
 use crate::text::{put_signed, put_text};
@@ -17,7 +19,7 @@ pub struct Field {
     /// As JSON.
     pub default: Option<Vec<u8>>,
     /// Debezium widens a `FLOAT(M,D)` to a double.
-    pub is_widened: bool,
+    pub literal: Literal,
     /// The members of an ENUM or SET, escaped and separated by commas.
     pub allowed: Option<String>,
 }
@@ -38,7 +40,11 @@ impl Field {
             column.kind == Kind::Float && column_type.is_some_and(|text| text.contains(','));
         Field {
             default: defined.and_then(|defined| default::json(column, defined, is_widened)),
-            is_widened,
+            literal: if is_widened {
+                Literal::Double
+            } else {
+                Literal::of(column)
+            },
             allowed,
         }
     }
@@ -64,7 +70,7 @@ impl Field {
             }
             Kind::Float => {
                 let number: f32 = take(out, from)?;
-                if self.is_widened {
+                if self.literal == Literal::Double {
                     put_java_real(out, f64::from(number));
                 } else {
                     put_java_real(out, number);

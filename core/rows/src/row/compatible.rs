@@ -1,15 +1,24 @@
 //! Writes a record that has exactly the fields of Debezium's schemas, and its headers.
 
-use super::{Notes, Row, WrittenRecord};
-use crate::Decimals;
-use crate::connect::{Field, escape_as_jackson};
+use kingbus_schema::Encoding;
+
+use super::{Notes, Row, SHORT_JSON_BYTES, WrittenRecord};
+use crate::connect::{Field, Literal, escape_as_jackson};
 use crate::error::RowError;
 use crate::image::Cell;
 use crate::table_map::Kind;
 use crate::text::{close, put_name};
-use crate::value::{compat, put_value};
+use crate::value::{compat, little_endian, put_value, sign_extended};
+use crate::{Decimals, avro};
 
 pub type Header = (&'static str, Vec<u8>);
+
+/// How a record's value is encoded. Its key and its headers are always JSON.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ValueEncoding {
+    Json,
+    Avro,
+}
 
 impl Row<'_> {
     /// Appends the start of the envelope, up to the images. `fields` has one for each column.
@@ -18,6 +27,7 @@ impl Row<'_> {
         out: &mut Vec<u8>,
         op: &str,
         fields: &[Field],
+        encoding: ValueEncoding,
         headers: &mut Vec<Header>,
     ) -> Result<WrittenRecord, Box<RowError>> {
         let mut writer = Writer {
@@ -25,12 +35,16 @@ impl Row<'_> {
             fields,
             notes: Notes::default(),
         };
+        let put_images = match encoding {
+            ValueEncoding::Json => Writer::put_json_images,
+            ValueEncoding::Avro => Writer::put_avro_images,
+        };
         let start = out.len();
-        writer.put_images(out, op)?;
+        put_images(&mut writer, out, op)?;
         // `base64` applies to the whole record, so the column's earlier values must be encoded too.
         if !writer.notes.unconverted.is_empty() {
             out.truncate(start);
-            writer.put_images(out, op)?;
+            put_images(&mut writer, out, op)?;
         }
         let key = writer.key(op)?;
         if self.changes_key() {
@@ -51,7 +65,7 @@ struct Writer<'a> {
 }
 
 impl Writer<'_> {
-    fn put_images(&mut self, out: &mut Vec<u8>, op: &str) -> Result<(), Box<RowError>> {
+    fn put_json_images(&mut self, out: &mut Vec<u8>, op: &str) -> Result<(), Box<RowError>> {
         let row = self.row;
         out.extend_from_slice(br#"{"before":"#);
         match op {
@@ -66,12 +80,95 @@ impl Writer<'_> {
         Ok(())
     }
 
+    fn put_avro_images(&mut self, out: &mut Vec<u8>, op: &str) -> Result<(), Box<RowError>> {
+        let row = self.row;
+        let mut json = Vec::with_capacity(SHORT_JSON_BYTES);
+        let has_before = !matches!(op, "c" | "r");
+        avro::put_branch(out, !has_before, false);
+        if has_before {
+            for (at, cell) in row.before.iter().enumerate() {
+                self.put_avro_cell(out, at, *cell, &mut json)?;
+            }
+        }
+        let has_after = op != "d";
+        avro::put_branch(out, !has_after, false);
+        if has_after {
+            for at in 0..self.fields.len() {
+                self.put_avro_cell(out, at, row.newest(at), &mut json)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// A value that needs more than a copy is first written to `json`, so that each stored format has one
+    /// decoder.
+    fn put_avro_cell(
+        &mut self,
+        out: &mut Vec<u8>,
+        at: usize,
+        cell: Cell<'_>,
+        json: &mut Vec<u8>,
+    ) -> Result<(), Box<RowError>> {
+        let field = &self.fields[at];
+        let is_optional = self.row.table.columns[at].nullable;
+        let has_default = field.default.is_some();
+        let start = out.len();
+        if is_optional {
+            avro::put_branch(out, false, has_default);
+        }
+        if let Cell::Value(bytes) = cell
+            && self.put_plain_avro(out, at, bytes)
+        {
+            return Ok(());
+        }
+        json.clear();
+        self.put_cell(json, at, cell)?;
+        if is_optional && json == b"null" {
+            out.truncate(start);
+            avro::put_branch(out, true, has_default);
+            return Ok(());
+        }
+        str::from_utf8(json)
+            .ok()
+            .and_then(|json| avro::put_literal(out, field.literal, json))
+            .ok_or_else(|| self.row.malformed(at, "malformed value"))
+    }
+
+    /// Returns false unless it is an integer, a finite double, a binary string or valid text.
+    fn put_plain_avro(&self, out: &mut Vec<u8>, at: usize, bytes: &[u8]) -> bool {
+        let column = &self.row.table.columns[at];
+        if column.is_textual
+            || column.encoding != Encoding::Plain
+            || self.notes.unconverted.contains(&at)
+        {
+            return false;
+        }
+        match (column.kind, self.fields[at].literal) {
+            (Kind::Int(_), _) if column.unsigned => {
+                avro::put_long(out, little_endian(bytes).cast_signed())
+            }
+            (Kind::Int(_), _) => avro::put_long(out, sign_extended(bytes)),
+            (Kind::Double, _) if f64::from_bits(little_endian(bytes)).is_finite() => {
+                out.extend_from_slice(bytes)
+            }
+            (Kind::Text(_), Literal::Bytes) => avro::put_bytes(out, bytes),
+            (Kind::Text(_) | Kind::Char(_), Literal::String) => {
+                match column.charset.decode(bytes) {
+                    Some(text) => avro::put_bytes(out, text.as_bytes()),
+                    None => return false,
+                }
+            }
+            _ => return false,
+        }
+        true
+    }
+
     fn key(&mut self, op: &str) -> Result<Vec<u8>, Box<RowError>> {
         let row = self.row;
         if !row.has_debezium_key(op) {
             return Ok(Vec::new());
         }
-        let mut payload = Vec::new();
+        let mut payload = Vec::with_capacity(SHORT_JSON_BYTES);
         let cells = row
             .table
             .key

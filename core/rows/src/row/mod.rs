@@ -14,8 +14,11 @@ use crate::error::RowError;
 use crate::table_map::{MetadataLevel, Table};
 use crate::value::compat;
 
-pub use self::compatible::Header;
+pub use self::compatible::{Header, ValueEncoding};
 pub use self::record::WrittenRecord;
+
+/// Most keys and values fit in this, which saves growing their buffer.
+const SHORT_JSON_BYTES: usize = 48;
 
 /// The change of one row. A missing image is empty.
 pub struct Row<'a> {

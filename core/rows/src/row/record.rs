@@ -2,7 +2,7 @@
 
 use kingbus_schema::charset::Charset;
 
-use super::{Notes, Row};
+use super::{Notes, Row, SHORT_JSON_BYTES};
 use crate::Format;
 use crate::error::RowError;
 use crate::text::{put_string, put_text};
@@ -53,7 +53,7 @@ impl Row<'_> {
     }
 
     fn finish_record(&self, op: &str, notes: &mut Notes) -> Result<WrittenRecord, Box<RowError>> {
-        let mut key = Vec::new();
+        let mut key = Vec::with_capacity(self.key_schema.len() + SHORT_JSON_BYTES);
         match self.format {
             Format::Kingbus => self.put_key(&mut key, b"", notes)?,
             Format::Debezium if self.has_debezium_key(op) => {

@@ -72,15 +72,8 @@ pub(crate) fn put_value(out: &mut Vec<u8>, column: &Column, bytes: &[u8]) -> Opt
         Some(())
     };
     match column.kind {
-        Kind::Int(_) => {
-            let number = little_endian(bytes);
-            if column.unsigned {
-                put_unsigned(out, number);
-            } else {
-                let unused = 64 - 8 * bytes.len() as u32;
-                put_signed(out, (number << unused) as i64 >> unused);
-            }
-        }
+        Kind::Int(_) if column.unsigned => put_unsigned(out, little_endian(bytes)),
+        Kind::Int(_) => put_signed(out, sign_extended(bytes)),
         Kind::Float => put_real(out, f32::from_bits(r.u32()?)),
         Kind::Double => put_real(out, f64::from_bits(r.u64()?)),
         Kind::Decimal(shape) => quoted(out, &|out| put_decimal(out, shape, bytes))?,
@@ -159,6 +152,11 @@ fn put_string(out: &mut Vec<u8>, column: &Column, bytes: &[u8]) -> Written {
     };
     put_text(out, &text);
     Written::Exact
+}
+
+pub(crate) fn sign_extended(bytes: &[u8]) -> i64 {
+    let unused = 64 - 8 * bytes.len() as u32;
+    (little_endian(bytes) << unused) as i64 >> unused
 }
 
 pub(crate) fn little_endian(bytes: &[u8]) -> u64 {

@@ -175,7 +175,9 @@ pub(super) fn stream_options(
         tolerant: true,
         trusts_cutovers: settings.skip_shadow_tables == Some(true),
         splits_key_changes: is_kafka,
-        events: Some(if is_kafka && format == Format::Debezium {
+        events: Some(if is_avro(settings) {
+            Encoding::Avro
+        } else if is_kafka && format == Format::Debezium {
             Encoding::DebeziumRecord
         } else {
             Encoding::Line

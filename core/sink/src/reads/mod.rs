@@ -357,6 +357,7 @@ impl Marker {
             id: format!("{generation}/{op}"),
             key,
             value,
+            avro_schema: None,
             headers: None,
         }
     }
