@@ -138,6 +138,13 @@ impl ProducerConfig {
         })
     }
 
+    /// Returns how much a request can have for one partition.
+    pub fn request_bytes(&self) -> usize {
+        self.properties["batch.size"]
+            .parse()
+            .unwrap_or(DEFAULT_RECORD_BYTES)
+    }
+
     pub fn transactional_id(&self, sink_id: u64) -> String {
         format!("{}{sink_id:016x}", self.transactional_id_prefix)
     }

@@ -1,10 +1,12 @@
 //! Decides in which order a Kafka producer delivers a batch, and what its errors mean.
 
 mod errors;
+mod pacing;
 
 use bytes::Bytes;
 
 pub use self::errors::{ErrorClass, FailedRecords};
+pub use self::pacing::round_len;
 use crate::{Batch, Outcome, Record};
 
 /// It starts once the one before it has succeeded. After a failure, the producer aborts its transaction and
@@ -12,7 +14,7 @@ use crate::{Batch, Outcome, Record};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
     Begin,
-    /// Queue all records.
+    /// Queue the records in [rounds](round_len), until one fails.
     Produce,
     /// Fail if the records are slow because a topic has been deleted. The library would wait until the
     /// transaction times out, and not name the topic.

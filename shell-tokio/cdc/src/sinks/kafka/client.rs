@@ -312,6 +312,10 @@ impl Producer {
         false
     }
 
+    pub(super) fn has_failed(&self) -> bool {
+        self.0.context().failed_records().is_some()
+    }
+
     pub(super) fn is_drained(&self) -> bool {
         self.0.drain(Duration::ZERO)
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kingbus_sink::comparison::{Request, TopicRecord};
-use kingbus_sink::kafka::{ErrorClass, Step};
+use kingbus_sink::kafka::{ErrorClass, Step, round_len};
 use kingbus_sink::worker::FenceError;
 use kingbus_sink::{Batch, Failure, Guarantee, Outcome, Partition, Record, TopicState};
 use tokio::sync::mpsc;
@@ -134,7 +134,7 @@ impl Session {
             return prepared;
         };
         let producer = self.producer.take().expect("it has connected");
-        if let Err(failure) = deliver(&producer, records, batch) {
+        if let Err(failure) = deliver(&producer, &self.watch, records, batch) {
             if batch.is_transaction {
                 producer.abort();
             }
@@ -180,13 +180,13 @@ impl Session {
     }
 }
 
-fn deliver(producer: &Producer, records: &[Record], batch: &Batch) -> Outcome {
+fn deliver(producer: &Producer, watch: &Watch, records: &[Record], batch: &Batch) -> Outcome {
     // A failure must not leave records in flight, which could arrive after their retries.
     let partitions = count_partitions(producer, records).map_err(transient)?;
     for step in batch.steps() {
         match step {
             Step::Begin => producer.begin().map_err(transient)?,
-            Step::Produce => produce(producer, records, &partitions),
+            Step::Produce => produce(producer, watch, records, &partitions).map_err(transient)?,
             Step::CheckTopics => check_topics(producer, records)?,
             Step::Flush => {
                 if let Some(failed) = producer.flush().map_err(transient)? {
@@ -204,9 +204,30 @@ fn deliver(producer: &Producer, records: &[Record], batch: &Batch) -> Outcome {
     Ok(())
 }
 
-/// The flush reports any failure.
-fn produce(producer: &Producer, records: &[Record], partitions: &HashMap<&str, i32>) {
+/// The flush reports a failed record.
+fn produce(
+    producer: &Producer,
+    watch: &Watch,
+    records: &[Record],
+    partitions: &HashMap<&str, i32>,
+) -> Result<(), Error> {
+    let request_bytes = producer.connector().config.producer.request_bytes();
+    let mut round_end = 0;
     for (index, record) in records.iter().enumerate() {
+        if index == round_end {
+            // If a round is slow, a later step finds out why.
+            round_end = if index == 0 || producer.drains_within(TOPIC_CHECK_DELAY)? {
+                index
+                    + round_len(&records[index..], request_bytes, |name| {
+                        watch.partitions(name)
+                    })
+            } else {
+                records.len()
+            };
+            if producer.has_failed() {
+                break;
+            }
+        }
         let produce = |partition| producer.produce(message(record, partition), index);
         let is_queued = match record.route.partition {
             Partition::ByKey => produce(None),
@@ -217,6 +238,7 @@ fn produce(producer: &Producer, records: &[Record], partitions: &HashMap<&str, i
             break;
         }
     }
+    Ok(())
 }
 
 /// Returns the partition count of each topic that gets a marker.

@@ -53,6 +53,10 @@ impl Watch {
         self.check(producer, name);
     }
 
+    pub(super) fn partitions(&self, name: &str) -> Option<u32> {
+        Some(self.topics.get(name)?.identity?.partitions)
+    }
+
     /// Checks the next topic, if that is due. Returns its name if it has changed.
     pub(super) fn check_next(&mut self, producer: &Producer) -> Option<String> {
         let now = Instant::now();
