@@ -19,6 +19,7 @@ use kingbus_cdc::Changes;
 use kingbus_cdc::event::Event;
 use kingbus_cdc::resume::{self, HEARTBEAT_MS};
 use kingbus_mysql_port::local_dump::{Body, Ended, LocalDump, Piece};
+use kingbus_platform::os;
 use kingbus_store::node::handle::NODE_UNRESPONSIVE;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
@@ -316,6 +317,12 @@ impl Stream {
         if events.len() >= TURN_BYTES_MIN || self.changes.has_more() {
             _turn = self.streams.turns.acquire().await.ok();
             tokio::task::yield_now().await;
+        }
+        // A large row can take longer than a sink's lease.
+        if self.changes.holds_shared_memory() {
+            return Ok(os::hold_thread(|| {
+                self.changes.take(events, &mut self.out)
+            })?);
         }
         Ok(self.changes.take(events, &mut self.out)?)
     }

@@ -32,7 +32,6 @@ pub(super) struct Headers {
     sink_id: u64,
     secret: String,
     sequence: u64,
-    requests: u64,
 }
 
 impl Headers {
@@ -69,20 +68,24 @@ impl Headers {
             sink_id,
             secret,
             sequence,
-            requests: 0,
         })
     }
 
-    pub(super) fn next(&mut self, batch: u64, body: &[u8], unix_s: u64) -> Vec<(String, String)> {
-        self.requests += 1;
+    /// `request` also counts the retries of a batch.
+    pub(super) fn of(
+        &self,
+        request: u64,
+        batch: u64,
+        body: &[u8],
+        unix_s: u64,
+    ) -> Vec<(String, String)> {
         let Headers {
             sink,
             sink_id,
             secret,
             sequence,
-            requests,
             ..
-        } = &*self;
+        } = self;
         let signature = hex::encode(sign(secret.as_bytes(), &format!("{unix_s}."), body));
         // The specification forbids dots.
         let id = format!(
@@ -92,7 +95,7 @@ impl Headers {
         let own = [
             ("kingbus-sink", sink.clone()),
             ("kingbus-sink-id", format!("{sink_id:016x}")),
-            ("kingbus-sequence", format!("{sequence:020}.{requests:020}")),
+            ("kingbus-sequence", format!("{sequence:020}.{request:020}")),
             ("kingbus-signature", format!("t={unix_s},v1={signature}")),
             (
                 "webhook-signature",
@@ -190,7 +193,7 @@ fn sinks_with_one_name_have_different_request_ids() {
     let [one, other] = [1, 2].map(|sink_id| {
         let all = Headers::new(&config, sink_id, 7)
             .expect("valid")
-            .next(1, b"", 0);
+            .of(1, 1, b"", 0);
         all.into_iter().find(|(name, _)| name == "webhook-id")
     });
     assert_ne!(one, other);

@@ -1,5 +1,6 @@
 //! Posts a sink's records as signed batches of JSON lines.
 
+use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use kingbus_api::sink_settings::SinkSettings;
@@ -7,7 +8,7 @@ use kingbus_base::invalid::InvalidValue;
 use kingbus_base::text::printable;
 use kingbus_platform::os;
 use kingbus_platform::webhook::{Options, WebhookClient, WebhookError};
-use kingbus_sink::{Batch, Config, Failure};
+use kingbus_sink::{Batch, Config, Failure, Record};
 use reqwest::header::RETRY_AFTER;
 use reqwest::{Certificate, Identity, Response, Url};
 use tokio::time::timeout;
@@ -21,10 +22,13 @@ const BODY_BYTES_MAX: usize = 64 << 10;
 const BODY_TIMEOUT: Duration = Duration::from_secs(1);
 /// An error shows this much of it.
 const REASON_CHARS_MAX: usize = 200;
+/// A longer request is signed on another thread, because the sink's task also renews its lease.
+const INLINE_BYTES_MAX: usize = 1 << 20;
 
 pub(super) struct Webhook {
     client: WebhookClient,
-    headers: Headers,
+    headers: Arc<Headers>,
+    requests: u64,
     redaction: Redaction,
 }
 
@@ -56,7 +60,8 @@ impl Webhook {
         let client = WebhookClient::new(url, options).await;
         Ok(Webhook {
             client: client.map_err(InvalidValue::new)?,
-            headers: Headers::new(config, sink_id, sequence)?,
+            headers: Arc::new(Headers::new(config, sink_id, sequence)?),
+            requests: 0,
             redaction,
         })
     }
@@ -66,12 +71,7 @@ impl Webhook {
     }
 
     pub(super) async fn send(&mut self, batch: &Batch) -> Result<(), Failure> {
-        let mut body = Vec::new();
-        batch
-            .records
-            .iter()
-            .for_each(|record| record.put_line(&mut body));
-        let headers = self.headers.next(batch.number, &body, os::unix_time());
+        let (headers, body) = self.sign(batch).await?;
         let headers: Vec<_> = headers
             .iter()
             .map(|(name, value)| (&**name, &**value))
@@ -92,6 +92,29 @@ impl Webhook {
             Some(failure) => Err(failure),
             None => Ok(()),
         }
+    }
+
+    /// Returns the headers and the body of the next request.
+    async fn sign(&mut self, batch: &Batch) -> Result<(Vec<(String, String)>, Vec<u8>), Failure> {
+        self.requests += 1;
+        let request = self.requests;
+        let headers = self.headers.clone();
+        let sign = move |batch: &Batch| {
+            let mut body = Vec::new();
+            for record in &batch.records {
+                record.put_line(&mut body);
+            }
+            (
+                headers.of(request, batch.number, &body, os::unix_time()),
+                body,
+            )
+        };
+        if batch.records.iter().map(Record::bytes).sum::<usize>() <= INLINE_BYTES_MAX {
+            return Ok(sign(batch));
+        }
+        let batch = batch.clone();
+        let signed = os::cpu_bound(move || sign(&batch)).await;
+        signed.ok_or_else(|| Failure::transient("signing a request was interrupted"))
     }
 
     fn failure(&self, error: &WebhookError) -> Failure {
@@ -163,4 +186,44 @@ fn retry_after_is_seconds_or_a_date() {
     let waits =
         ["7", "Thu, 01 Jan 1970 00:02:00 GMT", "soon"].map(|value| retry_after_s(value, 100));
     assert_eq!(waits, [Some(7), Some(20), None]);
+}
+
+#[test]
+fn large_request_is_signed_outside_the_sinks_task() {
+    use kingbus_sink::{Partition, RecordKind, Route};
+
+    let settings = serde_json::from_str(r#"{"url":"http://h/","secret":"s"}"#).expect("settings");
+    let config = Config::new("out", settings).expect("valid");
+    let record = Record {
+        route: Arc::new(Route {
+            topic: String::new(),
+            table: Arc::default(),
+            partition: Partition::ByKey,
+            is_dead_letter: false,
+        }),
+        kind: RecordKind::Upsert,
+        scn: Default::default(),
+        id: "1/1".to_owned(),
+        key: Default::default(),
+        value: vec![b' '; INLINE_BYTES_MAX].into(),
+        avro_schema: None,
+        headers: None,
+    };
+    let batch = Batch {
+        number: 1,
+        records: vec![record],
+        is_transaction: false,
+        position_record: None,
+        is_compared: false,
+    };
+    let mut builder = tokio::runtime::Builder::new_current_thread();
+    let runtime = builder.max_blocking_threads(1).enable_all().build();
+    runtime.expect("a runtime").block_on(async {
+        let mut webhook = Webhook::new(&config, 1, 1).await.expect("valid");
+        let (release, released) = std::sync::mpsc::channel::<()>();
+        let _only_thread = tokio::task::spawn_blocking(move || released.recv());
+        assert!(timeout(Duration::ZERO, webhook.sign(&batch)).await.is_err());
+        drop(release);
+        assert!(webhook.sign(&batch).await.is_ok());
+    });
 }

@@ -387,6 +387,14 @@ pub fn blocking<T: Send + 'static>(
 /// The same for CPU-intensive work.
 pub use self::blocking as cpu_bound;
 
+/// Runs long work that borrows from its task. Another thread takes over the runtime's other tasks and timers.
+pub fn hold_thread<T>(work: impl FnOnce() -> T) -> T {
+    match Handle::current().runtime_flavor() {
+        tokio::runtime::RuntimeFlavor::MultiThread => tokio::task::block_in_place(work),
+        _ => work(),
+    }
+}
+
 /// A thread that runs tasks, which may block. It ends once this is dropped and its tasks have ended.
 #[derive(Clone, Debug)]
 pub struct Executor {
@@ -451,4 +459,15 @@ pub fn spawn(name: &str, run: impl Future<Output = ()> + Send + 'static) -> Thre
     };
     thread.spawn(body).expect("a thread can be spawned");
     Thread(ended)
+}
+
+#[cfg(test)]
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn other_tasks_run_while_a_thread_is_held() {
+    let (sender, receiver) = std::sync::mpsc::channel();
+    let holder = tokio::spawn(async move {
+        tokio::spawn(async move { sender.send(()) });
+        hold_thread(|| receiver.recv_timeout(std::time::Duration::from_secs(60)))
+    });
+    assert_eq!(holder.await.expect("no panic"), Ok(()));
 }

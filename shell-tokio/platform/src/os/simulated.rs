@@ -336,6 +336,11 @@ pub fn blocking<T: Send + 'static>(
     async { answer.await.ok() }
 }
 
+/// Runs long work in zero simulated time.
+pub fn hold_thread<T>(work: impl FnOnce() -> T) -> T {
+    work()
+}
+
 /// Runs CPU-intensive work in zero simulated time.
 pub async fn cpu_bound<T>(work: impl FnOnce() -> T) -> Option<T> {
     Some(work())
