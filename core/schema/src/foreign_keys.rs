@@ -97,7 +97,16 @@ impl ForeignKeys {
             .chain(&alteration.dropped_constraints)
         {
             let names = [parse(name), ConstraintName::Fixed(fold_case(name))];
+            let count = self.0.len();
             self.0.retain(|key| !names.contains(&key.name));
+            // MariaDB 12.1 names a constraint by a number (MDEV-28933). A read tells which are left.
+            if self.0.len() == count
+                && scope.statement.flavor.is_mariadb()
+                && name.parse::<u32>().is_ok()
+            {
+                self.references_mut()
+                    .for_each(|reference| *reference = None);
+            }
         }
         for reference in self.references_mut().flatten() {
             alteration.rename_all(&mut reference.columns);

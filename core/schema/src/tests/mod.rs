@@ -177,6 +177,27 @@ fn cascades_are_tracked_by_constraint_name() {
 }
 
 #[test]
+fn dropping_a_numbered_constraint_on_mariadb_needs_a_read() {
+    let script = [
+        "CREATE TABLE t (a INT, FOREIGN KEY (a) REFERENCES p (a) ON DELETE CASCADE) ENGINE InnoDB",
+        "ALTER TABLE t DROP FOREIGN KEY `1`",
+    ];
+    let mut history = History::default();
+    for (number, text) in (1..).zip(script) {
+        let flavor = kingbus_binlog::Flavor::MariaDb;
+        history.follow(
+            number,
+            &Statement {
+                flavor,
+                ..statement(text)
+            },
+        );
+        let keys = &table(&history).expect("known").foreign_keys;
+        assert_eq!(keys.has_unknown_parent(), number == 2);
+    }
+}
+
+#[test]
 fn effects_are_those_of_the_whole_statement() {
     for (text, expected) in [
         (
