@@ -193,6 +193,15 @@ fn nodes(report: &mut Report, status: &Status) {
 }
 
 pub(super) fn check_node(report: &mut Report, settings: &NodeSettings) {
+    if settings.is_data_in_memory {
+        let text =
+            "This node's data directory is in memory, so a reboot loses what it has acknowledged.";
+        report.warn(
+            "data-directory",
+            text,
+            "Stop the node, move the directory to a disk, and update `data`.",
+        );
+    }
     if !settings.has_admin_token {
         let text = "The admin port needs no token, so any local user can purge binlog or change the source.";
         report.fail("admin-token", text, "Set admin.token_file.");

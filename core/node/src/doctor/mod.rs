@@ -61,6 +61,7 @@ pub struct NodeSettings {
     pub admin_allows_plaintext: bool,
     /// The same for the MySQL port.
     pub replicas_allow_plaintext: bool,
+    pub is_data_in_memory: bool,
     pub has_archive: bool,
     /// Why this node could not archive if it were the leader.
     pub archive_error: Option<String>,

@@ -159,7 +159,7 @@ fn production_setup_passes() {
 #[test]
 fn each_deviation_fails_its_own_check() {
     type Deviation = fn(&mut Setup);
-    let cases: [(&str, Deviation); 34] = [
+    let cases: [(&str, Deviation); 35] = [
         ("alerts failed", |it| it.raise(Kind::NoLeader)),
         ("alerts warning", |it| it.raise(Kind::NoLease)),
         ("lockout warning", |it| it.source.privileges.clear()),
@@ -188,6 +188,9 @@ fn each_deviation_fails_its_own_check() {
         ("clocks warning", |it| it.health().unix_s = Some(1_060)),
         ("disk-space warning", |it| {
             it.health().full_in_s = Some(3_600)
+        }),
+        ("data-directory warning", |it| {
+            it.settings.is_data_in_memory = true
         }),
         ("retention failed", |it| it.status.retention.seconds = None),
         ("secret failed", |it| it.needs_previous_secret = true),

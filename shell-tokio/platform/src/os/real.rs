@@ -148,6 +148,12 @@ pub fn free_bytes(directory: &Path) -> io::Result<u64> {
     Ok(system.f_bavail.saturating_mul(system.f_frsize))
 }
 
+/// Whether a directory is on tmpfs.
+pub fn is_in_memory(directory: &Path) -> bool {
+    const TMPFS_MAGIC: rustix::fs::FsWord = 0x0102_1994;
+    rustix::fs::statfs(directory).is_ok_and(|system| system.f_type == TMPFS_MAGIC)
+}
+
 /// Identifies the device that stores a directory.
 pub fn device(directory: &Path) -> Option<u64> {
     Some(directory.metadata().ok()?.dev())

@@ -249,6 +249,11 @@ pub fn device(_directory: &Path) -> Option<u64> {
     Some(0)
 }
 
+/// The simulated disk is durable.
+pub fn is_in_memory(_directory: &Path) -> bool {
+    false
+}
+
 /// Returns the CPU count of a typical small machine.
 pub fn processors() -> usize {
     2

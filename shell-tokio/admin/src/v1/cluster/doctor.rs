@@ -157,6 +157,7 @@ fn node_settings(
         replicas_allow_plaintext: !replicas.requires_tls
             && !replicas.requires_certificate
             && !is_loopback(&replicas.listen),
+        is_data_in_memory: os::is_in_memory(&config.data),
         has_archive: config.archive.is_some(),
         archive_error,
         certificate_warnings: certificates
