@@ -18,6 +18,8 @@ const BATCH_BYTES_MAX: usize = 512 << 10;
 const KAFKA_BATCH_BYTES_MAX: usize = 16 << 20;
 /// A node's Kafka sinks share this, because an outage fills all their outboxes at once.
 const KAFKA_BATCHES_BYTES_MAX: usize = 64 << 20;
+/// A comparison removes most rows from a batch, so a larger one would only take memory.
+const COMPARED_BATCH_BYTES_MAX: usize = 2 << 20;
 /// The estimated memory of a Kafka record besides its content.
 const KAFKA_RECORD_BYTES: usize = 256;
 /// The estimated memory of a [`DeliveryChange`].
@@ -60,7 +62,9 @@ pub(crate) struct Outbox {
     records_done: u64,
     bytes: usize,
     size: BatchSize,
-    batch_bytes_max: usize,
+    /// What a batch may take of the node's memory.
+    share_bytes: usize,
+    is_compared: bool,
     is_kafka: bool,
     /// Whether batches end at boundaries, where size allows.
     keeps_transactions_whole: bool,
@@ -89,7 +93,8 @@ impl Outbox {
             records_done: 0,
             bytes: 0,
             size: BatchSize::new(config.policy.batch_records_max),
-            batch_bytes_max: BATCH_BYTES_MAX,
+            share_bytes: BATCH_BYTES_MAX,
+            is_compared: false,
             is_kafka: config.topics.is_some(),
             keeps_transactions_whole: config.policy.guarantee == Guarantee::ExactlyOnce,
             last_boundary: 0,
@@ -108,8 +113,20 @@ impl Outbox {
     pub(crate) fn share_memory(&mut self, kafka_sinks: usize) {
         if self.is_kafka {
             let share = KAFKA_BATCHES_BYTES_MAX / kafka_sinks.max(1);
-            self.batch_bytes_max = share.clamp(BATCH_BYTES_MAX, KAFKA_BATCH_BYTES_MAX);
+            self.share_bytes = share.clamp(BATCH_BYTES_MAX, KAFKA_BATCH_BYTES_MAX);
         }
+    }
+
+    /// Says whether batches pass through a comparison.
+    pub(crate) fn set_compared(&mut self, is_compared: bool) {
+        self.is_compared = is_compared;
+    }
+
+    fn batch_bytes_max(&self) -> usize {
+        if self.is_compared {
+            return self.share_bytes.min(COMPARED_BATCH_BYTES_MAX);
+        }
+        self.share_bytes
     }
 
     pub(crate) fn push(&mut self, record: Record) {
@@ -150,7 +167,7 @@ impl Outbox {
 
     /// The next batch is collected while one is in flight.
     pub(crate) fn is_full(&self) -> bool {
-        self.bytes >= 2 * self.batch_bytes_max
+        self.bytes >= 2 * self.batch_bytes_max()
     }
 
     /// Whether nothing can be sent or stored until the stream yields more.
@@ -189,7 +206,7 @@ impl Outbox {
             records: self.records.range(..self.batch_len).cloned().collect(),
             is_transaction,
             position_record: None,
-            is_compared: false,
+            is_compared: self.is_compared,
         }
     }
 
@@ -316,7 +333,7 @@ impl Outbox {
     fn has_batch(&self) -> bool {
         let is_complete = !self.keeps_transactions_whole
             || self.last_boundary.max(self.split_until) > self.records_done
-            || self.bytes >= self.batch_bytes_max
+            || self.bytes >= self.batch_bytes_max()
             || self.records.len() >= self.size.configured();
         is_complete && !self.records.is_empty()
     }
@@ -347,7 +364,7 @@ impl Outbox {
     fn fitting_len(&self, len_max: usize) -> usize {
         let mut bytes = 0;
         let fits = |record: &&Record| {
-            let has_room = bytes < self.batch_bytes_max;
+            let has_room = bytes < self.batch_bytes_max();
             bytes += weight(record, self.is_kafka);
             has_room
         };

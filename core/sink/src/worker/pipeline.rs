@@ -169,6 +169,8 @@ impl Pipeline {
                 self.held.clear();
             }
         }
+        self.outbox
+            .set_compared(self.intake.reads().read_back.is_loaded());
         for notice in self.intake.reads().take_notices() {
             activity.warn(&notice);
         }
@@ -258,7 +260,6 @@ impl Pipeline {
             return;
         }
         let mut batch = self.outbox.start_batch(is_transaction, now_ms);
-        batch.is_compared = self.intake.reads().read_back.is_loaded();
         if self.producer.is_exactly_once() {
             let mut reached = Acknowledged::at(lease.position().clone());
             for advance in self.outbox.batch_advances() {
