@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::catalog::{Catalog, SourceDefinition};
 use super::consumers::{Consumer, ConsumerChange, Consumers};
 use super::delivery::{Delivery, DeliveryChange};
-use super::stale_tables::EarlierReasons;
+use super::stale_tables::{EarlierReasons, Sweep};
 use super::stored::{self, v4};
 
 pub const SINKS_MAX: usize = 32;
@@ -163,8 +163,16 @@ pub enum Rejection {
 impl CdcChange {
     /// Returns the cluster version that it needs.
     pub fn version(&self) -> Version {
-        let is_of_topic =
-            |change: &DeliveryChange| matches!(change, DeliveryChange::SetTopic { .. });
+        let is_of_topic = |change: &DeliveryChange| {
+            matches!(
+                change,
+                DeliveryChange::SetTopic { .. }
+                    | DeliveryChange::EndRead {
+                        sweep: Sweep::ComparedTables,
+                        ..
+                    }
+            )
+        };
         match self {
             CdcChange::SetQueryServer(_)
             | CdcChange::SetIndexedTables(_)

@@ -53,13 +53,16 @@ pub struct Read {
     serial: u64,
 }
 
-/// Where a read's markers have deleted the rows that were not sent again.
+/// Where a read has deleted the rows that were not sent again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Sweep {
     Nothing,
     /// Only in those tables of a group that existed when it was read.
     ReadTables,
     All,
+    /// Like `ReadTables`, but without a marker that lets a consumer find the tables that are gone. From
+    /// cluster version 6 on.
+    ComparedTables,
 }
 
 impl StaleTables {
@@ -139,13 +142,16 @@ impl StaleTables {
         self.reads.retain(|inner, _| !tables.contains(inner));
         self.marks.retain(|marked, mark| {
             let is_later = mark.serial > read.serial && !injected(Bug::LateMarkRepaired);
-            let is_out_of_reach = sweep == Sweep::ReadTables && marked.table().is_some();
+            let is_out_of_reach = matches!(sweep, Sweep::ReadTables | Sweep::ComparedTables)
+                && marked.table().is_some();
             if is_later || is_out_of_reach || !tables.contains(marked) {
                 return true;
             }
+            let is_unswept =
+                sweep == Sweep::Nothing || sweep == Sweep::ComparedTables && mark.may_hide_drop();
             mark.reason = StaleReason::LeftoverRows;
             mark.earlier = Reasons::default();
-            mark.leaves_rows && sweep == Sweep::Nothing && !injected(Bug::LeftoverRowsRepaired)
+            mark.leaves_rows && is_unswept && !injected(Bug::LeftoverRowsRepaired)
         });
     }
 
@@ -248,6 +254,17 @@ impl Mark {
         [self.reason].into_iter().chain(self.earlier.iter())
     }
 
+    /// Whether a group with this mark may have had tables that no read finds.
+    pub fn may_hide_drop(&self) -> bool {
+        use StaleReason::{Dropped, LeftoverRows, Renamed, Skipped, UnknownDdl};
+        self.reasons().any(|reason| {
+            matches!(
+                reason,
+                Dropped | Renamed | UnknownDdl | Skipped | LeftoverRows
+            )
+        })
+    }
+
     fn add_reasons(&mut self, other: &Mark) {
         let all = self.earlier.iter().chain(other.reasons());
         self.earlier = Reasons::of(all.filter(|reason| *reason != self.reason));
@@ -310,6 +327,23 @@ mod tests {
             all.map(|tables| reason(&stale, &tables)),
             [Some(StaleReason::LeftoverRows), None]
         );
+    }
+
+    #[test]
+    fn comparison_does_not_repair_a_group_that_may_have_lost_tables() {
+        for (cause, is_left) in [
+            (StaleReason::Statement, false),
+            (StaleReason::Skipped, true),
+        ] {
+            let mut stale = StaleTables::default();
+            stale.mark(TableSet::All, cause, Scn(1));
+            stale.start_read(TableSet::All, None);
+            stale.end_read(&TableSet::All, Sweep::ComparedTables);
+            assert_eq!(
+                reason(&stale, &TableSet::All),
+                is_left.then_some(StaleReason::LeftoverRows)
+            );
+        }
     }
 
     #[test]

@@ -1,6 +1,5 @@
 //! Decides which reads have a comparison, and what they repair if it fails.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use kingbus_api::sink_tables::{StaleReason, TableSet, TopicDifferences};
@@ -152,23 +151,20 @@ impl Reads {
         if tables.table().is_some() || !self.is_group_swept {
             return self.end_unswept(tables, scn, stored);
         }
-        let marks = self.projected.stale.marks().chain(stored.stale.marks());
-        let unsure = marks.filter(|(group, mark)| {
-            group.table().is_none() && tables.contains(group) && mark.reasons().any(may_hide_drop)
+        let unsure = stored.stale.marks().find(|(group, mark)| {
+            group.table().is_none() && tables.contains(group) && mark.may_hide_drop()
         });
-        let unsure = BTreeSet::from_iter(unsure.map(|(group, _)| group.clone()));
-        self.store(DeliveryChange::EndRead {
-            tables,
-            sweep: Sweep::ReadTables,
-        });
-        for group in unsure {
+        if let Some((group, _)) = unsure {
             let text = format!(
                 "has repaired the existing tables of {group}, but cannot tell whether others were dropped. \
                  Clear those at the consumers, and acknowledge the group"
             );
             self.report(group.clone(), text);
-            self.mark_leftovers(group, scn);
         }
+        self.store(DeliveryChange::EndRead {
+            tables,
+            sweep: Sweep::ComparedTables,
+        });
     }
 
     fn end_unswept(&mut self, tables: TableSet, scn: Scn, stored: &Delivery) {
@@ -211,13 +207,4 @@ impl Reads {
         self.notices.push(text.clone());
         self.unswept = Some((tables, text));
     }
-}
-
-/// Whether a group with this reason may have had tables that no read finds.
-fn may_hide_drop(reason: StaleReason) -> bool {
-    use StaleReason::{Dropped, LeftoverRows, Renamed, Skipped, UnknownDdl};
-    matches!(
-        reason,
-        Dropped | Renamed | UnknownDdl | Skipped | LeftoverRows
-    )
 }
