@@ -77,6 +77,9 @@ impl Meaning {
         };
         let operation = payload.text("op").or_else(|| payload.text("type"));
         match (operation.as_deref(), payload.object(format.row_field())) {
+            (None, _) if name.is_none() && !payload.0.contains_key("source") => {
+                Meaning::Undecodable
+            }
             _ if name.as_ref() != Some(table) => Meaning::NoRow,
             (Some("snapshot-end"), _) => Meaning::EndMarker,
             (Some("d" | "delete"), _) | (_, None) => Meaning::NoRow,

@@ -101,6 +101,8 @@ pub struct Comparison {
     /// That of the latest key that the sink has sent.
     key_format: Option<u64>,
     differences: TopicDifferences,
+    /// The keys that the table does not have, and whose last record is another producer's.
+    unexplained: u64,
 }
 
 /// The indexes that the remaining records of a batch had before it was filtered.
@@ -128,6 +130,7 @@ impl Comparison {
             end_markers: BTreeMap::new(),
             key_format: None,
             differences: TopicDifferences::default(),
+            unexplained: 0,
         })
     }
 
@@ -140,12 +143,13 @@ impl Comparison {
                 Some(_) => Writer::OtherSink,
                 None => Writer::Unknown,
             };
-            let may_be_row =
-                meaning.row().is_some() || meaning == Meaning::Undecodable && record.has_id;
-            let is_leftover = may_be_row && writer != Writer::OtherSink;
+            let may_be_row = meaning.row().is_some() || meaning == Meaning::Undecodable;
+            let is_foreign = is_foreign(record, writer, meaning);
+            let is_leftover =
+                may_be_row && (!is_foreign || self.request.purpose == Purpose::Verification);
             if meaning == Meaning::EndMarker {
                 self.end_markers.insert(record.partition, record.offset);
-            } else if record.key.is_empty() && is_leftover {
+            } else if record.key.is_empty() && may_be_row && !is_foreign {
                 return Err(Error::NoKey);
             }
             let entry = Entry {
@@ -207,6 +211,14 @@ impl Comparison {
                 continue;
             };
             self.leftovers -= 1;
+            if is_foreign(
+                record,
+                entry.writer,
+                Meaning::of(&record.value, &self.request.table, codec),
+            ) {
+                self.unexplained += 1;
+                continue;
+            }
             self.note(DifferenceKind::Leftover, &record.key, codec);
             match self.delete(record, entry.writer, codec, at) {
                 Ok(value) => deletes.push(Leftover {
@@ -222,6 +234,16 @@ impl Comparison {
             }
         }
         Ok(deletes)
+    }
+
+    /// Returns why a topic without differences may still not equal the table, once it has been swept.
+    pub fn doubt(&self) -> Option<String> {
+        (self.unexplained > 0).then(|| {
+            format!(
+                "its topic has {} more key(s) from another producer, or from a sink that was removed",
+                self.unexplained
+            )
+        })
     }
 
     /// Fails if the sweep has reached the end of the topic too early.
@@ -314,7 +336,7 @@ impl Comparison {
             return Err("they were written before partitions were added");
         }
         if self.key_format.is_some() && key_format(&record.key, codec) != self.key_format {
-            return Err("their keys have other columns or another schema than today's");
+            return Err("the columns or the schema of the key have changed");
         }
         codec
             .delete(&record.value, at)
@@ -348,6 +370,11 @@ impl Filtered {
             _ => unreachable!("a batch was sent"),
         }
     }
+}
+
+/// Whether a record is known to be another producer's.
+fn is_foreign(record: &TopicRecord, writer: Writer, meaning: Meaning) -> bool {
+    writer == Writer::OtherSink || meaning == Meaning::Undecodable && !record.has_id
 }
 
 /// Returns the value of [`SINK_HEADER`].

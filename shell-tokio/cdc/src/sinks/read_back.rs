@@ -108,6 +108,10 @@ impl ReadBack {
         }
     }
 
+    pub(super) fn doubt(&self) -> Option<String> {
+        self.lock().comparison.doubt()
+    }
+
     pub(super) fn failure(&self) -> Option<&String> {
         self.failure.as_ref()
     }

@@ -82,7 +82,8 @@ async fn compare(
     drop(events);
     loop {
         if let Swept::Done(differences) = read_back.sweep(&kafka, avro.as_ref(), newest).await? {
-            return Ok((differences, verification.doubt().map(str::to_owned)));
+            let doubt = verification.doubt().map(str::to_owned);
+            return Ok((differences, doubt.or_else(|| read_back.doubt())));
         }
     }
 }

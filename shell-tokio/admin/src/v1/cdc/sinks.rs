@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Json;
 use axum::extract::Path;
 use axum::response::Response;
+use axum::{Extension, Json};
 use kingbus_admin_api::Done;
 use kingbus_admin_api::cdc::{NewSink, SinkDetails, SinkReset, StaleSelection, VerifyTable};
 use kingbus_api::cdc::SinkStatus;
@@ -33,6 +33,7 @@ use tokio::time::{sleep, timeout};
 use super::sink_details::{describe, load};
 use super::{change_range, inspection};
 use crate::Port;
+use crate::server::connections::ConnectionSlot;
 use crate::server::errors::Failure;
 use crate::server::signature::JsonBody;
 use crate::v1::cluster::doctor::inspect_source;
@@ -137,6 +138,7 @@ pub(crate) async fn test(
 
 pub(crate) async fn verify(
     port: Port,
+    Extension(slot): Extension<ConnectionSlot>,
     Path(name): Path<String>,
     body: JsonBody<VerifyTable>,
 ) -> Result<Json<VerifiedTable>, Failure> {
@@ -146,6 +148,7 @@ pub(crate) async fn verify(
     };
     let (_, config) = load(&port, &name).await?;
     require_query_server(&port).await?;
+    slot.remove_deadline();
     Ok(Json(
         sinks::verify(&port.streams().await?, config, table).await,
     ))

@@ -36,6 +36,19 @@ impl VerifyArgs {
                 "Sink '{name}' has a webhook, which cannot be read back. Only Kafka sinks can be verified."
             );
         }
+        // A quoted name can have a comma.
+        let parts = self
+            .tables
+            .iter()
+            .filter(|all| !all.contains('`'))
+            .flat_map(|all| all.split(','));
+        for part in parts.filter(|part| !part.trim().starts_with('!')) {
+            if select(tables.clone(), Some(part))?.is_empty() {
+                bail!(
+                    "Sink '{name}' has no table {part}. `kingbus sink show {name}` lists its tables."
+                );
+            }
+        }
         let names = select(tables, self.tables.as_deref())?;
         if names.is_empty() {
             bail!("Sink '{name}' has no such tables. `kingbus sink show {name}` lists them.");
@@ -52,9 +65,17 @@ impl VerifyArgs {
             .iter()
             .find(|table| table.result == VerifyResult::Different)
         {
+            if let Some(reason) = &first.differences.undeletable_reason {
+                bail!(
+                    "{different} table(s) differ from their topics. A repair cannot delete some rows of {}, \
+                     because {}. Delete its topic, clear the table at its consumers, and then repair it.",
+                    printable(&first.table),
+                    printable(reason)
+                );
+            }
             bail!(
-                "{different} table(s) differ from their topics. To repair one, run `kingbus sink repair {name} \
-                 --tables '{}'`.",
+                "{different} table(s) differ from their topics. To repair one, run `kingbus sink repair \
+                 {name} --tables '{}'`.",
                 printable(&first.table).replace('\'', r"'\''")
             );
         }
@@ -72,7 +93,9 @@ pub(super) fn dry_run(sink: &Named, patterns: Option<&str>) -> Result<()> {
         mut tables,
         ..
     } = sink.details()?.parse()?;
-    tables.retain(|table| patterns.is_some() || table.state == TableState::Stale);
+    let only = patterns.and_then(|text| text.parse::<Selection>().ok()?.as_set());
+    let is_single = only.is_some_and(|set| set.table().is_some());
+    tables.retain(|table| is_single || table.state == TableState::Stale);
     let names = select(tables, patterns)?;
     if names.is_empty() {
         return message(&format!("Sink '{}' has nothing to repair.", sink.name));
