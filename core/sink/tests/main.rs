@@ -1,6 +1,7 @@
 //! Tests sinks through their workers.
 
 mod comparison;
+mod pairs;
 mod records;
 mod support;
 mod tables;
