@@ -259,7 +259,7 @@ fn slow_confluents_deserializer_reads_every_type_through_apicurio() {
 }
 
 /// Creates `d.t` with three rows of values, and one of nulls.
-fn create_table_of_all_types(stage: &Stage) {
+pub(super) fn create_table_of_all_types(stage: &Stage) {
     let types = all_types(Version::V9_6);
     let columns = (0..)
         .zip(&types)

@@ -15,7 +15,7 @@ use serde_json::json;
 
 use super::{remedy, run, stage_with_table, values_through, wait_delivered, words};
 
-fn password_option(stage: &Stage, password: &str) -> String {
+pub(super) fn password_option(stage: &Stage, password: &str) -> String {
     let file = stage.scratch.path().join("kafka.password");
     fs::write(&file, password).expect("written");
     format!("--password-file {}", file.display())

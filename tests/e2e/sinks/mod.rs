@@ -6,6 +6,7 @@ mod copy;
 mod debezium;
 mod migrations;
 mod relay;
+mod repair;
 mod transactions;
 mod webhook;
 

@@ -12,10 +12,12 @@ use crate::wait;
 
 const CREATE_TOPICS: i16 = 19;
 const DELETE_TOPICS: i16 = 20;
+const DELETE_RECORDS: i16 = 21;
 const DESCRIBE_ACLS: i16 = 29;
 const CREATE_ACLS: i16 = 30;
 const DELETE_ACLS: i16 = 31;
 const DESCRIBE_CONFIGS: i16 = 32;
+const CREATE_PARTITIONS: i16 = 37;
 const ELECT_LEADERS: i16 = 43;
 const ALTER_REASSIGNMENTS: i16 = 45;
 
@@ -77,6 +79,35 @@ impl Broker {
         let mut response = self.call(&request.int32(TIMEOUT_MS)).slice(4..);
         string(&mut response);
         assert_eq!(response.get_i16(), 0, "cannot delete the topic {name}");
+    }
+
+    /// Deletes a partition's records before this offset, as retention does.
+    pub fn delete_records(&self, topic: &str, partition: i32, offset: i64) {
+        let request = Request::new(DELETE_RECORDS, 1)
+            .int32(1)
+            .string(topic)
+            .int32(1)
+            .int32(partition);
+        let response = self.call(&request.bytes(&offset.to_be_bytes()).int32(TIMEOUT_MS));
+        assert!(
+            response.ends_with(&[0, 0]),
+            "cannot delete records of {topic}"
+        );
+    }
+
+    pub fn add_partitions(&self, topic: &str, total: i32) {
+        let request = Request::new(CREATE_PARTITIONS, 1)
+            .int32(1)
+            .string(topic)
+            .int32(total)
+            .int32(-1);
+        let mut response = self.call(&request.int32(TIMEOUT_MS).bytes(&[0])).slice(4..);
+        string(&mut response);
+        assert_ok(&mut response);
+        wait::until("the partitions exist", || {
+            self.describe_topic(topic)
+                .filter(|topic| topic.leaders.len() == total as usize)
+        });
     }
 
     /// Returns the sorted names of the topics with this prefix.

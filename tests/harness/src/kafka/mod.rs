@@ -7,6 +7,7 @@
 //! | [`Broker::sasl`] of a cluster | TLS with SCRAM-SHA-256 and SCRAM-SHA-512 | ACLs |
 
 mod admin;
+pub mod receivers;
 mod records;
 pub mod registry;
 mod server;
