@@ -4,6 +4,8 @@ use std::collections::{BTreeSet, VecDeque};
 
 use kingbus_harness::alerts;
 use kingbus_harness::cdc::{Stage, lines};
+use kingbus_harness::kafka::registry::FakeRegistry;
+use kingbus_harness::kafka::{Broker, Isolation, unique};
 use kingbus_harness::matrix::Versions;
 use kingbus_harness::mysqld::Version;
 use rand::SeedableRng as _;
@@ -91,17 +93,17 @@ fn run_script(stage: &Stage, script: &str) {
 
 #[test]
 fn no_migration_reveals_a_hidden_value() {
-    migrate_at_random(Version::V8_4, 1);
+    migrate_at_random(Version::V8_4, 1, false);
 }
 
 #[test]
 fn slow_no_migration_reveals_a_hidden_value_on_any_server() {
     for version in [Version::V8_0, Version::V9_7, Version::Maria11_8] {
-        migrate_at_random(version, rand::random());
+        migrate_at_random(version, rand::random(), version == Version::V8_0);
     }
 }
 
-fn migrate_at_random(version: Version, seed: u64) {
+fn migrate_at_random(version: Version, seed: u64, has_kafka: bool) {
     eprintln!("seed {seed}");
     let (stage, mut rng) = (start("hidden", version), StdRng::seed_from_u64(seed));
     run_script(
@@ -111,22 +113,44 @@ fn migrate_at_random(version: Version, seed: u64) {
     );
     stage.node().wait_output(&["schema"], "d.users");
     let (address, receiver) = listen(VecDeque::new());
-    let sinks = [
-        ("hashed", "--mask-columns d.users.email"),
+    let secret_file = stage.scratch.path().join("secret");
+    std::fs::write(&secret_file, "planted-secret-of-a-sufficient-length").expect("written");
+    let secret_file = secret_file.display();
+    let hashed = format!("--mask-columns d.users.email --mask-key-file {secret_file}");
+    let excluded = "--exclude-columns d.users.email";
+    let webhook = format!("--url http://{address}/ --secret-file {secret_file} --markers");
+    let mut sinks = vec![
+        ("hashed", format!("{webhook} {hashed}")),
         (
             "excluded",
-            "--exclude-columns d.users.email --format debezium",
+            format!("{webhook} {excluded} --format debezium"),
         ),
-        ("listed", "--include-columns d.users.id --format maxwell"),
+        (
+            "listed",
+            format!("{webhook} --include-columns d.users.id --format maxwell"),
+        ),
     ];
-    for (name, rule) in sinks {
-        run(
-            &stage,
-            &format!(
-                "sink add {name} --url http://{address}/ --tables d.* {rule} --snapshot --markers \
-                 --on-stale resnapshot --resnapshot-interval 1s"
-            ),
+    let prefix = unique("hidden");
+    let registry = has_kafka.then(|| FakeRegistry::start(&stage.scratch));
+    if let Some(registry) = &registry {
+        let kafka = format!(
+            "--kafka {} --create-topics --topic-prefix {prefix}",
+            Broker::shared().address()
         );
+        sinks.extend([
+            (
+                "once",
+                format!("{kafka}-once {hashed} --debezium-compatible --delivery exactly-once"),
+            ),
+            (
+                "avro",
+                format!("{kafka}-avro {excluded} {}", registry.options()),
+            ),
+        ]);
+    }
+    for (name, options) in &sinks {
+        let common = "--tables d.* --snapshot --on-stale resnapshot --resnapshot-interval 1s";
+        run(&stage, &format!("sink add {name} {common} {options}"));
     }
     let (mut table, mut secret) = ("users".to_owned(), "email".to_owned());
     let mut migrations = [REVEALING; 2].concat();
@@ -161,7 +185,11 @@ fn migrate_at_random(version: Version, seed: u64) {
         "changes --after earliest --until latest --tables d.* --exclude-columns d.users.email",
     );
     for (name, _) in sinks {
+        wait_delivered(node, name);
+        run(&stage, &format!("sink pause {name}"));
+        node.wait_output(&["sink", "show", name], "paused");
         run(&stage, &format!("sink reset {name} --snapshot --yes"));
+        run(&stage, &format!("sink resume {name}"));
         wait_delivered(node, name);
         sent += &run(&stage, &format!("sink show {name}"));
     }
@@ -174,6 +202,20 @@ fn migrate_at_random(version: Version, seed: u64) {
         sent += &format!("{head:?}\n{body}");
     }
     assert!(sent.contains(r#""id":20"#));
+    if has_kafka {
+        let records = Broker::shared().raw_records(&prefix, Isolation::Uncommitted);
+        assert!(
+            records
+                .iter()
+                .any(|record| record.topic.contains("-avro.d."))
+        );
+        for record in records {
+            let headers = record.headers.into_iter().map(|(_, value)| value);
+            for bytes in headers.chain(record.key).chain(record.value) {
+                sent += &format!("{}: {}\n", record.topic, String::from_utf8_lossy(&bytes));
+            }
+        }
+    }
     let leaks = Vec::from_iter(
         sent.lines()
             .filter(|line| line.to_lowercase().contains("planted")),

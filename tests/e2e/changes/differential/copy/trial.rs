@@ -14,7 +14,7 @@ use kingbus_harness::{cdc, wait};
 use mysql::prelude::Queryable;
 
 use super::super::consumer::{items, text};
-use super::super::source::{Name, Table, Tables, quote_table, read_tables};
+use super::super::source::{Name, Row, Table, Tables, quote_table, read_tables};
 use super::super::workload::Workload;
 use super::cases::Cases;
 use super::destination::Destination;
@@ -44,6 +44,9 @@ pub(crate) struct Trial {
     live_altered: usize,
     /// The rounds that would count them, but whose statements leave no table live.
     blind_rounds: usize,
+    /// How many random statements have changed no row of a live table, and how many of those made it stale.
+    harmless: usize,
+    needless: usize,
     wrong: BTreeSet<Name>,
 }
 
@@ -101,6 +104,8 @@ impl Trial {
             altered: Vec::new(),
             live_altered: 0,
             blind_rounds: 0,
+            harmless: 0,
+            needless: 0,
             wrong: BTreeSet::new(),
         };
         trial.command(&format!(
@@ -116,6 +121,8 @@ impl Trial {
         Trial {
             live_altered: self.live_altered,
             blind_rounds: self.blind_rounds,
+            harmless: self.harmless,
+            needless: self.needless,
             wrong: self.wrong,
             ..Trial::start(version)
         }
@@ -183,6 +190,7 @@ impl Trial {
 
     /// Returns false if DDL has left a table that the source cannot open.
     pub(crate) fn change_random_tables(&mut self, workload: &mut Workload) -> bool {
+        let earlier = self.tables.clone();
         self.altered = workload.alter_each(&self.tables);
         if !self.read_tables(workload) {
             return false;
@@ -192,6 +200,9 @@ impl Trial {
                 .get(name)
                 .is_some_and(|table| !table.rows.is_empty())
         });
+        if !self.repairs_automatically {
+            self.count_needless_marks(&earlier);
+        }
         for (name, table) in &self.tables {
             if !can_be_copied(table, self.source().version()) {
                 assert!(workload.run_dml(format!("DROP TABLE {}", quote_table(name))));
@@ -207,11 +218,40 @@ impl Trial {
 
     pub(crate) fn finish(self, live_altered_min: usize) {
         eprintln!("{} tables were live after random DDL", self.live_altered);
+        eprintln!(
+            "{} of {} harmless statements made a table stale",
+            self.needless, self.harmless
+        );
+        assert!(
+            self.needless * 10 < self.harmless.max(20),
+            "too many needless marks"
+        );
         assert!(self.wrong.is_empty(), "wrong copies: {:?}", self.wrong);
         assert!(
             self.live_altered + self.blind_rounds >= live_altered_min,
             "too many tables were stale"
         );
+    }
+
+    fn count_needless_marks(&mut self, earlier: &Tables) {
+        self.catch_up();
+        let excused = wait::until("the sink has stored its position", || self.excused());
+        for name in &self.altered {
+            let (old, new) = (&earlier[name], &self.tables[name]);
+            if old.key == new.key && values(old) == values(new) {
+                let reason = excused.get(&TableSet::Table(name.clone()).to_string());
+                self.harmless += 1;
+                if let Some(reason @ ("altered" | "key-changed" | "unknown-ddl")) =
+                    reason.map(String::as_str)
+                {
+                    eprintln!(
+                        "needless mark, {reason}: {:?}\n{:?}",
+                        old.definition, new.definition
+                    );
+                    self.needless += 1;
+                }
+            }
+        }
     }
 
     /// Compares all tables that the sink does not excuse, including those that the source has dropped.
@@ -348,6 +388,20 @@ fn can_be_copied(table: &Table, version: Version) -> bool {
         .filter(|column| table.key.contains(&column.name));
     !version.is_mariadb()
         || key.any(|column| !["char(0)", "binary(0)"].contains(&&*column.column_type))
+}
+
+/// Returns a table's rows as a copy has them, in which a missing column is null.
+fn values(table: &Table) -> Vec<String> {
+    let text = |row: &Row| {
+        let cells = row.iter().filter(|(_, cell)| {
+            cell.plain.as_ref().is_some_and(|value| !value.is_null())
+                || cell.base64.as_ref().is_some_and(|value| !value.is_null())
+        });
+        format!("{:?}", Vec::from_iter(cells))
+    };
+    let mut rows = Vec::from_iter(table.rows.iter().map(text));
+    rows.sort();
+    rows
 }
 
 fn covers(excused: &Excused, name: &Name) -> bool {
