@@ -262,7 +262,7 @@ pub(crate) fn scaled(arguments: &Arguments, rows: u64) -> usize {
 }
 
 /// Creates `shop.t` in transactions of 1,000 rows.
-fn fill(stage: &Stage, columns: &str, row: &str, rows: usize) {
+pub(crate) fn fill(stage: &Stage, columns: &str, row: &str, rows: usize) {
     stage.run(&[
         "CREATE DATABASE shop",
         &format!("CREATE TABLE shop.t {columns}"),
@@ -276,7 +276,7 @@ fn fill(stage: &Stage, columns: &str, row: &str, rows: usize) {
     ]);
 }
 
-fn get(stage: &Stage, path: &str) -> Value {
+pub(crate) fn get(stage: &Stage, path: &str) -> Value {
     let response = http::request(stage.node().admin(), "GET", path, "").expect("a response");
     serde_json::from_str(&response.body).expect("JSON")
 }

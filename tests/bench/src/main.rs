@@ -22,6 +22,7 @@ mod latency_baseline;
 mod limits;
 mod memory;
 mod monitoring;
+mod repair;
 mod results;
 mod row_comparison;
 mod schema;
@@ -67,7 +68,8 @@ struct Arguments {
     /// fanout-tls-small, fanout-tls-large), compressed (or compressed-small, compressed-large), latency,
     /// turn-latency-tls, watched, commits, huge, tib, changes, archive (or archive-transfer, archive-cost,
     /// archive-restore), scrub (or scrub-writes, scrub-small, scrub-large), failover, succession,
-    /// cdc (or cdc-snapshot, cdc-tables, cdc-sink, cdc-undo, cdc-apply, cdc-history, cdc-schema),
+    /// cdc (or cdc-snapshot, cdc-tables, cdc-sink, cdc-repair, cdc-undo, cdc-apply, cdc-history,
+    /// cdc-schema),
     /// switchover, backup, compare, streams (or streams-many, streams-backlogs, streams-threads),
     /// simulator or hour, which runs only when it is named;
     /// with --against turn, or of it turn-latency, turn-drain, turn-fanout (each -small or -large), and
@@ -99,7 +101,7 @@ struct Arguments {
 }
 
 /// The benchmark parts, in execution order.
-const PARTS: [&str; 48] = [
+const PARTS: [&str; 49] = [
     "limits",
     "small",
     "large",
@@ -121,6 +123,7 @@ const PARTS: [&str; 48] = [
     "cdc-snapshot",
     "cdc-tables",
     "cdc-sink",
+    "cdc-repair",
     "cdc-undo",
     "cdc-apply",
     "cdc-history",
@@ -282,6 +285,7 @@ fn run(part: &str, arguments: &Arguments, figures: &mut Results) {
         "cdc-snapshot" => cdc::snapshot(arguments, figures),
         "cdc-tables" => cdc::small_tables(figures),
         "cdc-sink" => sink::run(arguments, figures),
+        "cdc-repair" => repair::run(arguments, figures),
         "cdc-undo" => cdc::undo(arguments, figures),
         "cdc-apply" => cdc::apply(arguments, figures),
         "cdc-schema" => schema::read(arguments, figures),

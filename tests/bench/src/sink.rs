@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use kingbus_harness::cdc::Stage;
 use kingbus_harness::connect::Connect;
 use kingbus_harness::failover::median;
+use kingbus_harness::kafka::registry::FakeRegistry;
 use kingbus_harness::kafka::{self, Broker};
 use kingbus_harness::process::Process;
 use kingbus_harness::proxy::Proxy;
@@ -19,13 +20,15 @@ use super::results::Results;
 use super::{Arguments, changes};
 
 /// The prefix of each variant's figures, its option, and its round trip in milliseconds.
-const VARIANTS: [(&str, &str, u64); 5] = [
+const VARIANTS: [(&str, &str, u64); 6] = [
     ("sink", "--fencing=true", 0),
     ("sink_20_ms", "--fencing=true", 20),
     ("sink_exactly_once", "--delivery=exactly-once", 0),
     ("sink_unfenced", "--fencing=false", 0),
     ("sink_compatible", "--debezium-compatible", 0),
+    ("sink_avro", AVRO, 0),
 ];
+const AVRO: &str = "--format=avro";
 const PROBE: &str = "INSERT INTO probe.t VALUES ()";
 
 pub(crate) fn run(arguments: &Arguments, figures: &mut Results) {
@@ -42,6 +45,8 @@ pub(crate) fn run(arguments: &Arguments, figures: &mut Results) {
         "CREATE DATABASE probe",
         "CREATE TABLE probe.t (id SERIAL PRIMARY KEY)",
     ]);
+    let registry = FakeRegistry::start(&stage.scratch);
+    let avro = registry.options();
     let rows = fill_and_run_debezium(&stage, &broker, scaled(arguments, 1_000_000), figures);
     for _ in 0..arguments.runs() {
         for (variant, option, round_trip_ms) in VARIANTS {
@@ -50,6 +55,7 @@ pub(crate) fn run(arguments: &Arguments, figures: &mut Results) {
             stage.cluster.nodes[0].start();
             stage.catch_up();
             proxy.set_delay(Duration::from_millis(round_trip_ms) / 2);
+            let option = if option == AVRO { &avro } else { option };
             drain(&mut stage, &broker, (variant, option), rows, figures);
         }
     }
@@ -99,9 +105,10 @@ fn drain(
     let name = kafka::unique("backlog");
     let probes = prepare_topics(broker, &name);
     let idle = stage.cluster.nodes[0].process().resident_bytes();
+    let add = format!("sink add {name} --kafka {} {option}", broker.address());
     stage
         .node()
-        .succeeds(&["sink", "add", &name, "--kafka", &broker.address(), option]);
+        .succeeds(&Vec::from_iter(add.split_whitespace()));
     stage
         .node()
         .succeeds(&["sink", "reset", &name, "--after=earliest", "--yes"]);
