@@ -439,6 +439,5 @@ fn semi_sync_of_a_standby_is_not_weakened_in_silence() {
     assert!(output.contains("--no-semi-sync"), "{output}");
     node.wait_output(&["status"], "either kingbus or");
     node.succeeds(&["source", "set", "--no-semi-sync"]);
-    let (output, _) = node.command(&["doctor"], None);
-    assert!(!output.contains("-semi-sync`"), "{output}");
+    node.wait_output_without(&["doctor"], "kingbus does not acknowledge", "-semi-sync`");
 }

@@ -111,6 +111,15 @@ impl Node {
             Some(self.command(arguments, None).0).filter(|text| text.contains(part))
         })
     }
+
+    /// Runs a command until its output has `part` but no longer `gone`. An alert outlasts its cause until the
+    /// node next checks its health, so a single look can still find it.
+    pub fn wait_output_without(&self, arguments: &[&str], part: &str, gone: &str) -> String {
+        wait::until(&format!("{arguments:?} says {part}, not {gone}"), || {
+            let (text, _) = self.command(arguments, None);
+            (text.contains(part) && !text.contains(gone)).then_some(text)
+        })
+    }
 }
 
 pub fn create_accounts(source: &Server) {
