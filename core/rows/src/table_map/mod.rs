@@ -294,12 +294,7 @@ impl Table {
             for column in self.columns.iter_mut().filter(|column| is(column.kind)) {
                 for _ in 0..of.lenenc()? {
                     let value = of.lenenc_bytes()?;
-                    // MariaDB can store a four-byte character in utf8mb3, and shows it as `????`.
-                    let is_valid =
-                        column.charset != Charset::Utf8mb3 || value.iter().all(|byte| *byte < 0xf0);
-                    column
-                        .values
-                        .push(column.charset.member(value).filter(|_| is_valid));
+                    column.values.push(column.charset.member(value));
                 }
             }
         }

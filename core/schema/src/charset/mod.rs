@@ -120,10 +120,11 @@ impl Charset {
 
     /// Converts a member of an ENUM or SET. Binary members are read as UTF-8.
     pub fn member(self, bytes: &[u8]) -> Option<String> {
-        let charset = if self == Charset::Binary {
-            Charset::Utf8
-        } else {
-            self
+        let charset = match self {
+            Charset::Binary => Charset::Utf8,
+            // A server can store a four-byte character in such a member, and then shows it as `????`.
+            Charset::Utf8mb3 if bytes.iter().any(|byte| *byte >= 0xf0) => return None,
+            _ => self,
         };
         charset.decode(bytes).map(Cow::into_owned)
     }
@@ -175,6 +176,12 @@ mod tests {
                 Some(text)
             );
         }
+    }
+
+    #[test]
+    fn member_with_a_four_byte_character_is_unknown_in_utf8mb3() {
+        assert_eq!(Charset::Utf8mb3.member("🐢".as_bytes()), None);
+        assert_eq!(Charset::Utf8.member("🐢".as_bytes()).as_deref(), Some("🐢"));
     }
 
     #[test]
