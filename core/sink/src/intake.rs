@@ -83,15 +83,15 @@ impl Intake {
     }
 
     /// Until marks can be stored, the latest one is a warning.
-    pub(crate) fn warning(&self, cluster_version: Version) -> Option<String> {
+    pub(crate) fn warning(&self, stored: &Assignment) -> Option<String> {
         match &self.last_mark {
-            Some((tables, reason)) if cluster_version < Version::FIFTH => {
+            Some((tables, reason)) if stored.cluster_version < Version::FIFTH => {
                 Some(format!("{tables} is stale because {}", reason.text()))
             }
             Some(_) | None => self
                 .snapshot_delay
                 .clone()
-                .or_else(|| self.reads.warning())
+                .or_else(|| self.reads.warning(&stored.delivery))
                 .or_else(|| self.warning.clone()),
         }
     }
@@ -201,7 +201,10 @@ impl Intake {
             .expect("it is being swept")
             .clone();
         let route = self.route(table);
-        for Leftover { key, value } in leftovers {
+        if leftovers.iter().any(|delete| delete.has_other_spellings) {
+            self.reads.require_second_repair();
+        }
+        for Leftover { key, value, .. } in leftovers {
             let record = Record {
                 id: format!(
                     "{}/leftover/{:016x}",

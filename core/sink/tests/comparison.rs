@@ -222,3 +222,32 @@ fn row_that_an_end_marker_may_have_deleted_is_sent_again() {
         );
     }
 }
+
+#[test]
+fn row_is_sent_again_after_the_delete_of_another_spelling_of_its_key() {
+    let named = |name: &str| Record {
+        key: json!({ "name": name }).to_string().into(),
+        ..row(0, json!({ "name": name }))
+    };
+    let mut topic = Topic::of(&["bob", "ann", "Ann", "eve"].map(named));
+    let table = as_reads(&["Bob", "ann", "Ann"].map(named));
+    let mut comparison = topic.load(&request(Purpose::Repair));
+    comparison
+        .filter(&mut table.clone(), &JsonCodec)
+        .expect("filtered");
+    let at = Stamp {
+        scn: Scn(9),
+        unix_us: 0,
+    };
+    let deletes = comparison.sweep(&topic.0, &JsonCodec, at).expect("swept");
+    let have_others = deletes.iter().map(|delete| delete.has_other_spellings);
+    assert_eq!(Vec::from_iter(have_others), [true, false]);
+
+    for expected in [&["Bob", "bob", "eve"][..], &["Bob"]] {
+        let (sent, _) = topic.repair(&request(Purpose::Repair), table.clone());
+        assert_eq!(
+            sent,
+            Vec::from_iter(expected.iter().map(|name| named(name).key))
+        );
+    }
+}

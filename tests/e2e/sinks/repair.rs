@@ -8,6 +8,7 @@ use kingbus_harness::matrix::Versions;
 use kingbus_harness::mysqld::Version;
 use kingbus_harness::operator::Operator;
 use kingbus_harness::wait;
+use serde_json::Value;
 
 use super::avro::create_table_of_all_types;
 use super::brokers::password_option;
@@ -136,6 +137,41 @@ fn cascade_ends_as_deletes(version: Version) {
 }
 
 #[test]
+fn consumer_that_ignores_case_keeps_a_row_whose_key_a_cascade_has_respelled() {
+    let stage = Stage::start("repair-case", 1, Versions::all(Version::V8_0), &[]);
+    stage.run(&[
+        "CREATE DATABASE d",
+        "CREATE TABLE d.users (name VARCHAR(9) PRIMARY KEY)",
+        "CREATE TABLE d.orders (buyer VARCHAR(9) PRIMARY KEY, \
+         FOREIGN KEY (buyer) REFERENCES d.users (name) ON UPDATE CASCADE)",
+        "INSERT INTO d.users VALUES ('ann'), ('bob')",
+        "INSERT INTO d.orders SELECT * FROM d.users",
+    ]);
+    let (sink, broker) = (unique("repair"), Broker::shared());
+    let options = "--tables d.orders --snapshot --create-topics --partitions 1";
+    run(
+        &stage,
+        &format!("sink add {sink} --kafka {} {options}", broker.address()),
+    );
+    wait_state(&stage, &sink, "live");
+    stage.run(&["UPDATE d.users SET name = 'Bob' WHERE name = 'bob'"]);
+    wait_state(&stage, &sink, "stale");
+    run(&stage, &format!("sink repair {sink}"));
+    wait_state(&stage, &sink, "live");
+
+    let records = broker.raw_records(&format!("{sink}.d.orders"), Isolation::Committed);
+    let names = records.iter().map(|record| {
+        let key: Value = serde_json::from_slice(record.key.as_ref().expect("a key")).expect("JSON");
+        key["buyer"].as_str().expect("a name").to_owned()
+    });
+    // The second and third `bob` are its delete and its tombstone.
+    assert_eq!(
+        Vec::from_iter(names),
+        ["ann", "bob", "Bob", "bob", "bob", "Bob"]
+    );
+}
+
+#[test]
 fn repair_and_verify_are_exact_under_writes_and_in_a_shared_topic() {
     let stage = Stage::start("repair-churn", 1, Versions::all(Version::V8_0), &[]);
     create_tables(&stage.source, 300);
@@ -196,6 +232,9 @@ fn repair_and_verify_are_exact_under_writes_and_in_a_shared_topic() {
     operator
         .run(&format!("sink verify {sink} --tables k.bytes,k.typo"))
         .expect(1, "no table k.typo");
+    operator
+        .run(&format!("sink repair {sink} --tables k.typo --dry-run"))
+        .expect(1, "no table k.typo");
     stage.run(&["DELETE FROM k.bytes LIMIT 1"]);
     operator
         .run(&format!("sink verify {sink}"))
@@ -236,6 +275,9 @@ fn topic_that_cannot_be_compared_keeps_the_table_stale_and_says_why() {
         operator
             .run(&format!("sink verify {sink}"))
             .expect(code, "d.orders");
+        operator
+            .run(&format!("sink repair {sink} --dry-run"))
+            .expect(if code == 3 { 3 } else { 0 }, "Nothing was sent");
         run(&stage, &format!("sink repair {sink}"));
         let shown = wait_state(&stage, sink, "stale because it was read again");
         assert!(
@@ -245,6 +287,12 @@ fn topic_that_cannot_be_compared_keeps_the_table_stale_and_says_why() {
         stage.node().wait_output(&["sink", "show", sink], reason);
         assert_eq!(count_records(&format!("{sink}.d.orders"))[1], 0);
     }
+    run(&stage, &format!("sink ack {earlier} --tables d.orders"));
+    stage.node().wait_output_without(
+        &["sink", "show", &earlier],
+        "d.orders: live",
+        "nothing proves",
+    );
     broker.grant("alice", Resource::Topic(&topic), &[Operation::Read]);
     run(&stage, &format!("sink repair {denied}"));
     wait_state(&stage, &denied, "live");

@@ -38,7 +38,7 @@ pub(super) struct Entry {
     pub(super) is_leftover: bool,
 }
 
-/// Who has written a record, by its headers.
+/// The producer of a record, according to its headers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Writer {
     ThisSink = 1,

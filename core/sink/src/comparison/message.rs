@@ -113,6 +113,13 @@ pub(super) fn key_format(key: &[u8], codec: &dyn Codec) -> Option<u64> {
     )))
 }
 
+/// Returns the JSON of each value in a key.
+pub(super) fn key_fields(key: &[u8], codec: &dyn Codec) -> Option<Vec<String>> {
+    let json = codec.to_json(key)?;
+    let Message { payload, .. } = Message::parse(&json)?;
+    Some(payload.0.values().map(ToString::to_string).collect())
+}
+
 pub(super) fn key_text(key: &[u8], codec: &dyn Codec) -> String {
     let json = codec.to_json(key);
     let message = json.as_deref().and_then(Message::parse);

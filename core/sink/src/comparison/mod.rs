@@ -11,6 +11,7 @@
 mod index;
 mod message;
 mod partitioner;
+mod spellings;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -25,6 +26,7 @@ use self::index::{Digest, Entry, Index, Writer};
 pub use self::message::{Codec, JsonCodec, Stamp};
 use self::message::{Meaning, key_format, key_text};
 use self::partitioner::partition_of;
+use self::spellings::Spellings;
 use crate::worker::Input;
 use crate::{Partition, Record, RecordKind};
 
@@ -67,6 +69,8 @@ pub struct TopicRecord {
 pub struct Leftover {
     pub key: Bytes,
     pub value: Bytes,
+    /// Whether a consumer that ignores case or accents may delete another key's row with it.
+    pub has_other_spellings: bool,
 }
 
 /// The result of a part of the sweep.
@@ -79,7 +83,7 @@ pub enum Swept {
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error(
-        "cannot use a temporary file: {0}. Set TMPDIR to a directory with 100 bytes free for each key"
+        "cannot use a temporary file: {0}. Set TMPDIR to a directory with 200 bytes free for each key"
     )]
     Scratch(#[from] io::Error),
     #[error("its rows, or earlier records in its topic, have no key")]
@@ -159,6 +163,7 @@ impl Comparison {
                 is_leftover,
             };
             self.replace(record.partition, &record.key, |_| entry)?;
+            self.note_spelling(&record.key, meaning == Meaning::NoRow, codec)?;
         }
         Ok(())
     }
@@ -224,6 +229,7 @@ impl Comparison {
                 Ok(value) => deletes.push(Leftover {
                     key: record.key.clone(),
                     value,
+                    has_other_spellings: self.note_spelling(&record.key, true, codec)?.are_several,
                 }),
                 Err(reason) => {
                     self.differences.undeletable += 1;
@@ -270,9 +276,11 @@ impl Comparison {
         let partition = partition_of(&record.key, self.partitions);
         let is_read = record.kind == RecordKind::Read;
         let marker = self.end_markers.get(&partition).copied();
+        let spellings = self.note_spelling(&record.key, row.is_none(), codec)?;
         let purpose = self.request.purpose;
         let is_redundant = |stored: &Entry| match purpose {
             _ if !is_read || row.is_none() || stored.row != row => false,
+            Purpose::Repair if spellings.are_several && spellings.has_delete => false,
             Purpose::Repair => stored.writer == Writer::ThisSink && Some(stored.offset) > marker,
             Purpose::Snapshot => false,
             Purpose::Verification => true,
@@ -318,6 +326,18 @@ impl Comparison {
         self.leftovers += u64::from(new.is_leftover);
         self.leftovers -= u64::from(slot.entry.is_some_and(|old| old.is_leftover));
         Ok(slot.entry)
+    }
+
+    fn note_spelling(
+        &mut self,
+        key: &[u8],
+        is_delete: bool,
+        codec: &dyn Codec,
+    ) -> io::Result<Spellings> {
+        if self.request.purpose == Purpose::Verification {
+            return Ok(Spellings::default());
+        }
+        spellings::note(&mut self.index, self.salt, key, is_delete, codec)
     }
 
     /// A consumer may identify a row by its columns, so the delete of a key in an old partition or format

@@ -34,7 +34,11 @@ impl Reads {
         record.loss(&self.config.policy.on_stale)
     }
 
-    pub(crate) fn warning(&self) -> Option<String> {
+    pub(crate) fn require_second_repair(&mut self) {
+        self.needs_second_repair = true;
+    }
+
+    pub(crate) fn warning(&self, stored: &Delivery) -> Option<String> {
         if let Some(table) = self
             .read_back
             .table()
@@ -45,7 +49,8 @@ impl Reads {
                 table.0, table.1
             ));
         }
-        self.unswept.as_ref().map(|(_, text)| format!("It {text}"))
+        let (tables, text) = self.unswept.as_ref()?;
+        stored.stale.mark_of(tables).map(|_| format!("It {text}"))
     }
 
     pub(crate) fn take_notices(&mut self) -> Vec<String> {
@@ -67,6 +72,25 @@ impl Reads {
     ) {
         let table = self.read_back.table().expect("it was being swept");
         let tables = TableSet::Table(Name::clone(table));
+        self.end_sweep(tables.clone(), result, scn, stored);
+        // A delete that Kafka rejects would be sent again without end.
+        if std::mem::take(&mut self.needs_second_repair) && !self.has_lost_delete {
+            self.store(DeliveryChange::Stale {
+                tables: tables.clone(),
+                reason: StaleReason::NotRead,
+                scn,
+            });
+            self.store(DeliveryChange::RequestRepair(tables));
+        }
+    }
+
+    fn end_sweep(
+        &mut self,
+        tables: TableSet,
+        result: Result<TopicDifferences, String>,
+        scn: Scn,
+        stored: &Delivery,
+    ) {
         let differences = match result {
             Ok(_) if self.has_lost_delete => Err("Kafka has rejected a delete".to_owned()),
             result => result,

@@ -58,6 +58,8 @@ pub(crate) struct Reads {
     is_group_swept: bool,
     /// Whether the destination has not accepted a delete of the current sweep.
     has_lost_delete: bool,
+    /// Whether a delete of the current sweep may have removed a row whose key is spelled differently.
+    needs_second_repair: bool,
     /// The last table whose leftovers could not be deleted, with the reason.
     unswept: Option<(TableSet, String)>,
     /// For the server log.
@@ -95,6 +97,7 @@ impl Reads {
             started: BTreeSet::new(),
             is_group_swept: false,
             has_lost_delete: false,
+            needs_second_repair: false,
             unswept: None,
             notices: Vec::new(),
         }

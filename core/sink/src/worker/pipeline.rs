@@ -174,11 +174,7 @@ impl Pipeline {
         for notice in self.intake.reads().take_notices() {
             activity.warn(&notice);
         }
-        activity.report.warning = self
-            .intake
-            .warning(stored.cluster_version)
-            .as_deref()
-            .map(shortened);
+        activity.report.warning = self.intake.warning(stored).as_deref().map(shortened);
     }
 
     /// Passes what the destination has acknowledged on to the lease.
