@@ -36,19 +36,7 @@ impl VerifyArgs {
                 "Sink '{name}' has a webhook, which cannot be read back. Only Kafka sinks can be verified."
             );
         }
-        // A quoted name can have a comma.
-        let parts = self
-            .tables
-            .iter()
-            .filter(|all| !all.contains('`'))
-            .flat_map(|all| all.split(','));
-        for part in parts.filter(|part| !part.trim().starts_with('!')) {
-            if select(tables.clone(), Some(part))?.is_empty() {
-                bail!(
-                    "Sink '{name}' has no table {part}. `kingbus sink show {name}` lists its tables."
-                );
-            }
-        }
+        require_tables(name, &tables, self.tables.as_deref())?;
         let names = select(tables, self.tables.as_deref())?;
         if names.is_empty() {
             bail!("Sink '{name}' has no such tables. `kingbus sink show {name}` lists them.");
@@ -79,10 +67,7 @@ impl VerifyArgs {
                 printable(&first.table).replace('\'', r"'\''")
             );
         }
-        if unchecked > 0 {
-            return Err(Incomplete(format!("{unchecked} table(s) were not checked.")).into());
-        }
-        Ok(())
+        require_checked(unchecked)
     }
 }
 
@@ -93,6 +78,7 @@ pub(super) fn dry_run(sink: &Named, patterns: Option<&str>) -> Result<()> {
         mut tables,
         ..
     } = sink.details()?.parse()?;
+    require_tables(&sink.name, &tables, patterns)?;
     let only = patterns.and_then(|text| text.parse::<Selection>().ok()?.as_set());
     let is_single = only.is_some_and(|set| set.table().is_some());
     tables.retain(|table| is_single || table.state == TableState::Stale);
@@ -111,7 +97,32 @@ pub(super) fn dry_run(sink: &Named, patterns: Option<&str>) -> Result<()> {
         all.iter()
             .map(|table| describe(table) + &consequence(table)),
     );
-    done(&(text + "Nothing was sent."), json!({ "tables": all }))
+    done(&(text + "Nothing was sent."), json!({ "tables": all }))?;
+    require_checked(all.iter().filter(|table| table.reason.is_some()).count())
+}
+
+/// Fails if one of the patterns matches no table.
+fn require_tables(name: &str, tables: &[SinkTable], patterns: Option<&str>) -> Result<()> {
+    // A quoted name can have a comma.
+    let parts = patterns
+        .into_iter()
+        .filter(|all| !all.contains('`'))
+        .flat_map(|all| all.split(','));
+    for part in parts.filter(|part| !part.trim().starts_with('!')) {
+        if select(tables.to_vec(), Some(part))?.is_empty() {
+            bail!(
+                "Sink '{name}' has no table {part}. `kingbus sink show {name}` lists its tables."
+            );
+        }
+    }
+    Ok(())
+}
+
+fn require_checked(unchecked: usize) -> Result<()> {
+    if unchecked > 0 {
+        return Err(Incomplete(format!("{unchecked} table(s) were not checked.")).into());
+    }
+    Ok(())
 }
 
 /// Returns the names of single tables. A group's tables are also listed on their own.
