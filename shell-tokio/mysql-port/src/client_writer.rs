@@ -133,6 +133,10 @@ impl EffectReceiver {
         self.waiting.fetch_sub(1, Ordering::SeqCst);
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.queue.is_empty()
+    }
+
     /// Returns an effect that is already queued. The caller must hold the lock.
     pub(crate) fn queued(&mut self) -> Option<ReplicaEffect> {
         let effect = self.queue.try_recv().ok()?;

@@ -11,6 +11,7 @@ use kingbus_archive_storage::Archive;
 use kingbus_base::budget::Share;
 use kingbus_base::types::{ReplicaId, Slice, Span};
 use kingbus_binlog::event::FileExtractor;
+use kingbus_node::config::REPLICA_DRAINED_BYTES;
 use kingbus_node::io::ReplicaEffect;
 use kingbus_store::disk::{Reader, Stored};
 use kingbus_store::node::handle::NODE_UNRESPONSIVE;
@@ -34,11 +35,16 @@ pub struct LocalDumps {
 
 /// An in-process dump, which ends on drop.
 pub struct LocalDump {
-    feed: Feed,
-    effects: client_writer::EffectReceiver,
+    effects: Effects,
     reader: Reader,
-    /// Size of the last piece. Its credit is returned when the next one is requested.
-    taken: u64,
+}
+
+/// Receives a dump's effects, and returns their credit.
+struct Effects {
+    feed: Feed,
+    receiver: client_writer::EffectReceiver,
+    /// The size of the pieces whose credit has not been returned.
+    taken_bytes: u64,
 }
 
 /// The next item of a dump.
@@ -141,14 +147,8 @@ impl LocalDumps {
     pub fn begin_for(&self, request: DumpRequest, share: Share) -> Option<LocalDump> {
         let replica = ReplicaId(self.last.fetch_add(1, Ordering::Relaxed));
         let reader = self.reader.get()?.of_client(replica.0);
-        let (way, effects) = client_writer::way(None);
-        self.feeds.registry.dumps().insert(replica, way);
-        Some(LocalDump {
-            feed: self.feeds.begin(replica, request, None, share),
-            effects,
-            reader,
-            taken: 0,
-        })
+        let effects = Effects::begin(&self.feeds, replica, request, share);
+        Some(LocalDump { effects, reader })
     }
 }
 
@@ -162,21 +162,13 @@ impl LocalDump {
 
     /// Waits for the next piece. Not cancel safe: do not call it again after dropping the future.
     pub async fn next(&mut self) -> Result<Piece, Ended> {
-        let drained = self.feed.drained(std::mem::take(&mut self.taken)).await;
-        drained.map_err(|_| Ended::Closed)?;
-        let effect = self.effects.next().await.ok_or(Ended::Closed)?;
-        self.effects.begun();
-        match effect {
+        match self.effects.next().await.ok_or(Ended::Closed)? {
             ReplicaEffect::Send {
                 head, body, is_all, ..
             } => {
-                self.taken = head.len() as u64;
                 let body = match body {
                     None => None,
-                    Some(slice) => {
-                        self.taken += u64::from(slice.len());
-                        Some(self.read(slice).await?)
-                    }
+                    Some(slice) => Some(self.read(slice).await?),
                 };
                 Ok(Piece::Events { head, body, is_all })
             }
@@ -184,6 +176,33 @@ impl LocalDump {
             ReplicaEffect::Refuse { reason, text, .. } => Err(Ended::Refused(reason, text)),
             ReplicaEffect::Close { .. } => Err(Ended::Closed),
         }
+    }
+}
+
+impl Effects {
+    fn begin(feeds: &Feeds, replica: ReplicaId, request: DumpRequest, share: Share) -> Effects {
+        let (way, receiver) = client_writer::way(None);
+        feeds.registry.dumps().insert(replica, way);
+        Effects {
+            feed: feeds.begin(replica, request, None, share),
+            receiver,
+            taken_bytes: 0,
+        }
+    }
+
+    /// Returns `None` if the node has stopped.
+    async fn next(&mut self) -> Option<ReplicaEffect> {
+        // Returning credit wakes the node's thread, so the small pieces of a backlog share one report.
+        if self.taken_bytes >= REPLICA_DRAINED_BYTES || self.receiver.is_empty() {
+            let bytes = std::mem::take(&mut self.taken_bytes);
+            self.feed.drained(bytes).await.ok()?;
+        }
+        let effect = self.receiver.next().await?;
+        self.receiver.begun();
+        if let ReplicaEffect::Send { head, body, .. } = &effect {
+            self.taken_bytes += head.len() as u64 + body.map_or(0, |slice| u64::from(slice.len()));
+        }
+        Some(effect)
     }
 }
 
@@ -242,5 +261,38 @@ impl LocalFile {
             self.dump.take_if(|_| has_ended);
         }
         Ok(Some(out).filter(|out| !out.is_empty()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kingbus_node::io::{Input, ReplicaInput};
+
+    use super::*;
+    use crate::tests::serving_port;
+
+    #[tokio::test]
+    async fn credit_is_returned_in_batches_and_before_a_wait() {
+        const PIECE_BYTES: u64 = REPLICA_DRAINED_BYTES / 4;
+        let (port, mut inputs) = serving_port(1);
+        let replica = ReplicaId(1);
+        let request = DumpRequest::from_file("test", "binlog.000001");
+        let mut effects = Effects::begin(&port.feeds, replica, request, Share::default());
+        for _ in 0..6 {
+            port.registry.carry_out(ReplicaEffect::Send {
+                replica,
+                head: vec![0; PIECE_BYTES as usize].into(),
+                body: None,
+                is_all: false,
+            });
+        }
+        tokio::spawn(async move { while effects.next().await.is_some() {} });
+        let mut pieces = Vec::new();
+        while pieces.iter().sum::<u64>() < 6 {
+            if let Some(Input::Replica(ReplicaInput::Drained { bytes, .. })) = inputs.next().await {
+                pieces.push(bytes / PIECE_BYTES);
+            }
+        }
+        assert_eq!(pieces, [4, 2]);
     }
 }
