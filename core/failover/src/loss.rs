@@ -1,6 +1,7 @@
 //! Decides whether replacing a source that cannot be drained could lose an acknowledged write.
 
 use kingbus_api::failover::Fence;
+use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::failover_state::Server;
 
 use crate::checks::gtids;
@@ -121,19 +122,60 @@ impl Chooser<'_> {
 
     /// Explains what would be lost if a new source whose promotion has failed were replaced by `to`. It
     /// may have been chosen because only it had the last transactions of `origin`.
-    pub(crate) fn obstacle_to_fall_back(&self, origin: &Server, to: &Server) -> Option<String> {
+    pub(crate) fn obstacle_to_fall_back(
+        &self,
+        origin: &Server,
+        to: &Server,
+        is_forced: bool,
+    ) -> Option<String> {
         let topology = self.topology;
-        let fence = topology.view.intents.demoted(origin)?.fence;
-        let source = topology.source_watch()?.current()?;
-        let lost = topology
-            .ahead(source)
-            .minus(&topology.current(to)?.executed);
-        (fence != Fence::SemiSync && !lost.is_empty()).then(|| {
-            format!(
-                "It is not replaced, because it has {}, which {to} cannot get. To accept that loss, run \
-                 `kingbus switchover`.",
-                gtids(&lost)
-            )
+        if topology.view.intents.demoted(origin)?.fence == Fence::SemiSync {
+            return None;
+        }
+        let kept = &topology.current(to)?.executed;
+        if let Some(source) = topology.source_watch()?.current() {
+            let lost = topology.ahead(source).minus(kept);
+            if !lost.is_empty() {
+                return Some(format!(
+                    "It is not replaced, because it has {}, which {to} cannot get. To accept that loss, \
+                     run `kingbus switchover`.",
+                    gtids(&lost)
+                ));
+            }
+        }
+        if is_forced {
+            return None;
+        }
+        // Even if the new source is gone, another replica can show what it would have saved.
+        let mut replicas = topology.others().filter(|(server, _)| *server != origin);
+        replicas.find_map(|(server, watch)| {
+            let lost = self.unstored_from(origin, watch.current()?).minus(kept);
+            (!lost.is_empty()).then(|| {
+                format!(
+                    "It is not replaced, because {server} has {}, which {to} cannot get. Bring the new \
+                     source back, {OR_FORCE}",
+                    gtids(&lost)
+                )
+            })
         })
+    }
+
+    /// Returns the transactions that a server has received directly from `origin`, and the cluster has not.
+    fn unstored_from(&self, origin: &Server, seen: &Observation) -> GtidSet {
+        let topology = self.topology;
+        let last_seen = topology
+            .servers
+            .get(origin)
+            .and_then(|watch| watch.seen.as_ref());
+        let mut received = GtidSet::new();
+        for channel in seen.channels.iter().flatten() {
+            // A new leader may never have seen it.
+            let is_direct = (&channel.host, channel.port) == (&origin.host, origin.port)
+                || last_seen.is_some_and(|origin| channel.source_uuid == Some(origin.uuid));
+            if is_direct {
+                received.union(&channel.retrieved);
+            }
+        }
+        received.minus(&topology.view.applied.executed)
     }
 }

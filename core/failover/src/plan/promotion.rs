@@ -570,7 +570,9 @@ impl Planner<'_> {
         let next = next.or_else(|| self.chooser().best(true, false, true));
         if cause == Cause::Unusable
             && let Some((to, _)) = &next
-            && let Some(obstacle) = self.chooser().obstacle_to_fall_back(origin, to)
+            && let Some(obstacle) =
+                self.chooser()
+                    .obstacle_to_fall_back(origin, to, promotion.force)
         {
             let text = format!("The promotion of {source} failed. {reason} {obstacle}");
             return self.intents().set_failure(&text);

@@ -4,6 +4,7 @@ mod conditions;
 mod dry_run;
 mod integrity;
 mod lag;
+mod loss;
 mod recovery;
 mod reports;
 

@@ -1,0 +1,67 @@
+//! Tests what keeps a failed promotion from moving on to the next candidate.
+
+use super::*;
+
+#[test]
+fn new_source_that_is_gone_is_not_replaced_while_a_replica_has_more() {
+    let cases: &[Case<bool>] = &[
+        ("nobody has more", |_| {}, false),
+        ("db3 has more", |set| set.see(3, ahead), true),
+        (
+            "the leader has never seen the old source",
+            |set| {
+                set.forget(1);
+                set.see(3, ahead);
+            },
+            true,
+        ),
+        (
+            "the next candidate has it too",
+            |set| {
+                set.see(3, ahead);
+                set.see(4, |seen| seen.executed = gtids(1, 11));
+            },
+            false,
+        ),
+    ];
+    let is_blocked = |set: &mut Fixture| {
+        let view = set.node.view();
+        let chooser = set.reconciler.chooser(&view);
+        assert_eq!(chooser.obstacle_to_fall_back(&db(1), &db(4), true), None);
+        chooser
+            .obstacle_to_fall_back(&db(1), &db(4), false)
+            .is_some()
+    };
+    for (name, arrange, expected) in cases {
+        let mut set = with_unreachable_new_source();
+        arrange(&mut set);
+        assert_eq!(is_blocked(&mut set), *expected, "{name}");
+    }
+}
+
+/// db2 is to replace db1, and db4 is next.
+fn with_unreachable_new_source() -> Fixture {
+    let mut set = Fixture::new();
+    let catalog = &mut set.node.applied.catalog;
+    catalog.source = Some(definition(2));
+    catalog.failover_state.candidates.push(Candidate {
+        definition: definition(4),
+        priority: 100,
+        named_by: None,
+    });
+    set.demote(1, Fence::None);
+    set.see(4, |_| {});
+    set.forget(2);
+    set
+}
+
+/// It has received one more transaction from db1, and not applied it.
+fn ahead(seen: &mut Observation) {
+    seen.channels = Some(vec![Channel {
+        host: "db1".to_owned(),
+        port: 3306,
+        source_uuid: Some(uuid(1)),
+        retrieved: gtids(1, 11),
+        ..Channel::default()
+    }]);
+}
