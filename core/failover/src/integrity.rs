@@ -80,9 +80,16 @@ impl Topology<'_> {
         match self.servers.get(server).and_then(|watch| watch.mismatch) {
             Some(Mismatch::Replaced | Mismatch::Unrelated) => false,
             // A fence would abort the load. A former source still gets its first, because it has clients.
-            Some(Mismatch::Reloading) => self.awaits_fence(server),
+            Some(Mismatch::Reloading) => self.awaits_fence(server) || self.has_ended_load(server),
             Some(Mismatch::MissingTables) | None => true,
         }
+    }
+
+    /// Whether its operator has started replication again, which may still fail.
+    fn has_ended_load(&self, server: &Server) -> bool {
+        self.current(server)
+            .and_then(|seen| self.own_channel(server, seen))
+            .is_some_and(|channel| channel.applier)
     }
 
     pub(crate) fn is_source_replaced(&self) -> bool {

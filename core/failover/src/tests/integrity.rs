@@ -182,6 +182,21 @@ fn candidate_is_ruled_out_only_on_evidence() {
 }
 
 #[test]
+fn reloaded_server_may_be_fenced_once_its_applier_runs() {
+    let mut set = Fixture::new();
+    record(&mut set, Quarantine::Reset);
+    set.see(2, loading);
+    assert!(!set.ask(|topology| topology.may_change(&db(2))));
+    set.see(2, |seen| {
+        let channel = &mut seen.channels.as_mut().expect("they are listed")[0];
+        channel.receiver = false;
+        channel.is_connected = false;
+    });
+    assert_eq!(set.reconciler.servers[&db(2)].mismatch, Some(Reloading));
+    assert!(set.ask(|topology| topology.may_change(&db(2))));
+}
+
+#[test]
 fn source_is_gone_if_another_server_without_its_data_answers() {
     let cases: &[Case<Option<Problem>>] = &[
         ("the same server", |_| {}, None),
