@@ -114,6 +114,10 @@ impl History {
         if has_forgotten || !has_same_shape(before, first) || !life[1..].iter().all(is_explained) {
             return Some(StaleReason::Renamed);
         }
+        // A table that an earlier swap has retired has missed the writes since then.
+        if !self.changed_alone(&shadow, *created) {
+            return Some(StaleReason::Renamed);
+        }
         let altered = Altered {
             table,
             history: Some(self),
@@ -128,6 +132,12 @@ impl History {
             .filter(|(_, (name, _))| *name == shadow);
         own.filter_map(|(_, (_, reason))| *reason)
             .max_by_key(|reason| reason.leaves_rows())
+    }
+
+    /// Whether transaction `number` has changed no other table. `RENAME TABLE` always does.
+    fn changed_alone(&self, table: &Name, number: u64) -> bool {
+        let mut others = self.tables.iter().filter(|(name, _)| *name != table);
+        others.all(|(_, states)| states.iter().all(|(from, _)| *from != number))
     }
 }
 
@@ -282,6 +292,10 @@ mod tests {
             ),
             (format!("{like}; ALTER TABLE t ADD x INT"), "renamed"),
             ("CREATE TABLE _t_new (id INT KEY)".to_owned(), "renamed"),
+            (
+                "CREATE TABLE _t_gho LIKE t; RENAME TABLE t TO _t_new, _t_gho TO t".to_owned(),
+                "renamed",
+            ),
         ] {
             assert_eq!(reason(&script, true), expected, "{script}");
         }
