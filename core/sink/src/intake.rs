@@ -14,7 +14,7 @@ use kingbus_cdc::event::{Change, ChangeKind, Defect, Event};
 use kingbus_log::state::delivery::{Delivery, DeliveryChange};
 use kingbus_schema::Name;
 
-use crate::comparison::{Leftover, SINK_HEADER, Swept, sink_header};
+use crate::comparison::{ColumnRules, Leftover, SINK_HEADER, Swept, sink_header};
 use crate::outbox::{Advance, Outbox};
 use crate::reads::Reads;
 use crate::record::Header;
@@ -49,7 +49,8 @@ impl Intake {
         let position = &claimed.position;
         let mut headers = context_headers(&config, position);
         if config.policy.names_sink {
-            headers.push((SINK_HEADER, sink_header(claimed.sink_id())));
+            let rules = ColumnRules::of(&config, claimed.folds_case);
+            headers.push((SINK_HEADER, sink_header(claimed.sink_id(), rules.as_ref())));
         }
         Intake {
             headers: (!headers.is_empty()).then(|| headers.into()),

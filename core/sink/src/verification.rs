@@ -14,7 +14,7 @@ use kingbus_cdc::snapshot::{Milestone, SnapshotOptions};
 use kingbus_schema::Name;
 use kingbus_schema::filter::pattern_of;
 
-use crate::comparison::{Purpose, Request};
+use crate::comparison::{ColumnRules, Purpose, Request};
 use crate::worker::Assignment;
 use crate::{Config, Partition, Record, RecordKind, Route, tables};
 
@@ -52,6 +52,7 @@ pub fn request(config: &Config, stored: &Assignment, table: Name) -> Result<Requ
         topic: topics.of_table(&table.0, &table.1),
         table: Arc::new(table),
         sink_id: stored.sink_id(),
+        column_rules: ColumnRules::of(config, stored.folds_case),
         purpose: Purpose::Verification,
     })
 }

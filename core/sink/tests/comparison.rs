@@ -28,7 +28,7 @@ impl Topic {
 
     pub(crate) fn sink_id(record: &Record) -> u64 {
         let header = sink_of(record).expect("it names its sink");
-        u64::from_str_radix(str::from_utf8(&header).expect("text"), 16).expect("a number")
+        u64::from_str_radix(str::from_utf8(&header[..16]).expect("text"), 16).expect("a number")
     }
 
     /// Returns the keys that it has sent, the deletes last.
@@ -101,6 +101,7 @@ fn request(purpose: Purpose) -> Request {
         table: Arc::new(("d".to_owned(), "t".to_owned())),
         topic: "topic".to_owned(),
         sink_id: 1,
+        column_rules: None,
         purpose,
     }
 }

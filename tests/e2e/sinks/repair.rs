@@ -172,6 +172,32 @@ fn consumer_that_ignores_case_keeps_a_row_whose_key_a_cascade_has_respelled() {
 }
 
 #[test]
+fn delete_does_not_repeat_a_value_that_has_been_hidden_since() {
+    let stage = shop("repair-hidden", Version::V8_0);
+    let [hiding, other] = [(); 2].map(|()| add_sink(&stage, ""));
+    stage.run(&["DELETE FROM d.users WHERE id = 0"]);
+    for (sink, column) in [(&hiding, "d.orders.state"), (&other, "d.users.name*")] {
+        wait_state(&stage, sink, "stale");
+        run(&stage, &format!("sink set {sink} --mask-columns {column}"));
+        run(&stage, &format!("sink repair {sink}"));
+    }
+    wait_state(&stage, &other, "live");
+    assert_eq!(count_records(&format!("{other}.d.orders")), [30, 10, 10]);
+
+    let topic = format!("{hiding}.d.orders");
+    stage.node().wait_output(
+        &["sink", "show", &hiding],
+        "now excludes or masks. Delete the topic",
+    );
+    assert_eq!(count_records(&topic), [50, 0, 0]);
+    Broker::shared().delete_topic(&topic);
+    wait_state(&stage, &hiding, "stale because its topic");
+    run(&stage, &format!("sink repair {hiding}"));
+    wait_state(&stage, &hiding, "live");
+    assert_eq!(count_records(&topic), [20, 0, 0]);
+}
+
+#[test]
 fn repair_and_verify_are_exact_under_writes_and_in_a_shared_topic() {
     let stage = Stage::start("repair-churn", 1, Versions::all(Version::V8_0), &[]);
     create_tables(&stage.source, 300);

@@ -124,6 +124,12 @@ impl Selection {
         })
     }
 
+    /// Whether a column with this name may inherit a rule from another table.
+    pub fn has_rule_for_name(&self, column: &str) -> bool {
+        let column = fold_case(column);
+        self.columns.iter().any(|rule| rule.column.matches(&column))
+    }
+
     /// Returns the strictest treatment of a column and of those that it gets its values from: under its
     /// former names, in the table that its own is a copy of, and in its expression.
     pub fn treatment(&self, table: &Name, column: &str) -> &Treatment {

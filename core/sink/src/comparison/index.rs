@@ -7,6 +7,8 @@ use std::io;
 
 use sha2::{Digest as _, Sha256};
 
+use super::writer::Writer;
+
 const SLOT_BYTES: usize = 32;
 const BUCKET_BYTES: usize = 4_096;
 /// Enough for about 20 billion keys.
@@ -36,14 +38,6 @@ pub(super) struct Entry {
     pub(super) writer: Writer,
     /// Whether it holds a row that the table is not known to have.
     pub(super) is_leftover: bool,
-}
-
-/// The producer of a record, according to its headers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Writer {
-    ThisSink = 1,
-    OtherSink,
-    Unknown,
 }
 
 /// Where a key's entry is, or would be.
@@ -140,7 +134,12 @@ impl Entry {
     }
 
     fn decode(slot: &[u8; SLOT_BYTES]) -> Option<Entry> {
-        let writers = [Writer::ThisSink, Writer::OtherSink, Writer::Unknown];
+        let writers = [
+            Writer::ThisSink,
+            Writer::EarlierRules,
+            Writer::OtherSink,
+            Writer::Unknown,
+        ];
         Some(Entry {
             writer: writers
                 .into_iter()

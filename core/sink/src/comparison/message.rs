@@ -99,6 +99,14 @@ impl Meaning {
     }
 }
 
+/// Returns the columns of the row in a value.
+pub(super) fn column_names(value: &[u8], codec: &dyn Codec) -> Option<Vec<String>> {
+    let json = codec.to_json(value)?;
+    let Message { payload, .. } = Message::parse(&json)?;
+    let row = payload.object(Format::of(&payload).row_field())?;
+    Some(row.0.into_keys().collect())
+}
+
 /// Returns a hash of a key's schema, and of the names and JSON types of its fields.
 pub(super) fn key_format(key: &[u8], codec: &dyn Codec) -> Option<u64> {
     let json = codec.to_json(key)?;

@@ -12,6 +12,7 @@ mod index;
 mod message;
 mod partitioner;
 mod spellings;
+mod writer;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -22,16 +23,17 @@ use kingbus_api::sink_tables::{DifferenceKind, KeyDifference, TopicDifferences};
 use kingbus_schema::Name;
 
 pub use self::index::Scratch;
-use self::index::{Digest, Entry, Index, Writer};
+use self::index::{Digest, Entry, Index};
 pub use self::message::{Codec, JsonCodec, Stamp};
 use self::message::{Meaning, key_format, key_text};
 use self::partitioner::partition_of;
 use self::spellings::Spellings;
+use self::writer::Writer;
+pub(crate) use self::writer::sink_header;
+pub use self::writer::{ColumnRules, SINK_HEADER};
 use crate::worker::Input;
 use crate::{Partition, Record, RecordKind};
 
-/// The header with the ID of the sink that has written a record.
-pub const SINK_HEADER: &str = "kingbus.sink";
 const EXAMPLES_MAX: usize = 10;
 
 #[derive(Clone, Debug)]
@@ -39,6 +41,7 @@ pub struct Request {
     pub table: Arc<Name>,
     pub topic: String,
     pub sink_id: u64,
+    pub column_rules: Option<ColumnRules>,
     pub purpose: Purpose,
 }
 
@@ -125,7 +128,7 @@ impl Comparison {
         scratch: Box<dyn Scratch>,
     ) -> Result<Comparison, Error> {
         Ok(Comparison {
-            sink: sink_header(request.sink_id),
+            sink: sink_header(request.sink_id, request.column_rules.as_ref()),
             request,
             partitions,
             salt,
@@ -142,11 +145,7 @@ impl Comparison {
     pub fn load(&mut self, records: &[TopicRecord], codec: &dyn Codec) -> Result<(), Error> {
         for record in records {
             let meaning = Meaning::of(&record.value, &self.request.table, codec);
-            let writer = match &record.sink {
-                Some(sink) if *sink == self.sink => Writer::ThisSink,
-                Some(_) => Writer::OtherSink,
-                None => Writer::Unknown,
-            };
+            let writer = Writer::of(record, &self.sink, &self.request, codec);
             let may_be_row = meaning.row().is_some() || meaning == Meaning::Undecodable;
             let is_foreign = is_foreign(record, writer, meaning);
             let is_leftover =
@@ -349,6 +348,9 @@ impl Comparison {
         codec: &dyn Codec,
         at: Stamp,
     ) -> Result<Bytes, &'static str> {
+        if writer == Writer::EarlierRules {
+            return Err("they may have values that the sink now excludes or masks");
+        }
         if writer != Writer::ThisSink {
             return Err("nothing proves that this sink wrote them");
         }
@@ -395,9 +397,4 @@ impl Filtered {
 /// Whether a record is known to be another producer's.
 fn is_foreign(record: &TopicRecord, writer: Writer, meaning: Meaning) -> bool {
     writer == Writer::OtherSink || meaning == Meaning::Undecodable && !record.has_id
-}
-
-/// Returns the value of [`SINK_HEADER`].
-pub(crate) fn sink_header(sink_id: u64) -> Bytes {
-    format!("{sink_id:016x}").into()
 }

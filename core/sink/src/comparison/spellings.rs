@@ -9,8 +9,9 @@ use std::ops::Range;
 use deunicode::deunicode_char;
 use kingbus_base::fingerprint::Fingerprint;
 
-use super::index::{Digest, Entry, Index, Writer};
+use super::index::{Digest, Entry, Index};
 use super::message::{Codec, key_fields};
+use super::writer::Writer;
 
 /// Keeps these entries of the index apart from those of keys.
 const NO_PARTITION: i32 = -1;
