@@ -8,6 +8,7 @@ use std::ops::Range;
 
 use deunicode::deunicode_char;
 use kingbus_base::fingerprint::Fingerprint;
+use unicode_normalization::UnicodeNormalization;
 
 use super::index::{Digest, Entry, Index};
 use super::message::{Codec, key_fields};
@@ -15,8 +16,9 @@ use super::writer::Writer;
 
 /// Keeps these entries of the index apart from those of keys.
 const NO_PARTITION: i32 = -1;
-/// Chinese and Korean characters that sound the same are not equal in any collation.
-const IDEOGRAPHS_AND_HANGUL: Range<char> = '\u{3400}'..'\u{f900}';
+const ACCENTS: Range<char> = '\u{300}'..'\u{370}';
+/// Those that sound the same are not equal in any collation.
+const IDEOGRAPHS: Range<char> = '\u{3400}'..'\u{a000}';
 
 /// What is known about all spellings of one key.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -62,14 +64,21 @@ fn fold(json: &str) -> String {
     let Ok(text) = serde_json::from_str::<String>(json) else {
         return json.to_owned();
     };
-    let mut folded = String::new();
-    for character in text.trim_end_matches(' ').chars() {
+    let mut folded = Vec::new();
+    for character in text.trim_end_matches(' ').nfd() {
         match deunicode_char(character) {
-            Some(ascii) if !IDEOGRAPHS_AND_HANGUL.contains(&character) => folded.push_str(ascii),
-            _ => folded.push(character),
+            _ if ACCENTS.contains(&character) => {}
+            // In the `general_ci` collations, all of these are equal.
+            _ if character > '\u{ffff}' => folded.push(char::REPLACEMENT_CHARACTER),
+            Some(ascii) if !IDEOGRAPHS.contains(&character) => {
+                folded.extend(ascii.chars().map(|letter| letter.to_ascii_lowercase()))
+            }
+            Some(_) | None => folded.push(character),
         }
     }
-    folded.to_lowercase()
+    // `ß` equals `ss` in some collations, and `s` in others.
+    folded.dedup_by(|next, previous| *next == 's' && *previous == 's');
+    String::from_iter(folded)
 }
 
 #[test]
@@ -79,6 +88,9 @@ fn keys_that_mysql_treats_as_equal_are_folded_alike() {
         ("bob", "BÖB  "),
         ("é", "e\u{301}"),
         ("Straße", "strasse"),
+        ("Straße", "strase"),
+        ("Ёлка", "елка"),
+        ("🐢", "🐇"),
         ("Łø", "lo"),
         ("Юг", "юг"),
         ("か", "カ"),
