@@ -44,7 +44,7 @@ impl SettingsArgs {
 
 /// Parses the name of an option or of its setting, and returns the latter.
 pub(super) fn setting_name(text: &str) -> Result<String, &'static str> {
-    let text = text.trim_start_matches("--");
+    let text = text.trim().trim_start_matches("--");
     let is_named = |flag: &&Flag| flag.long == text || flag.setting.name == text.replace('-', "_");
     let flag = FLAGS
         .iter()
