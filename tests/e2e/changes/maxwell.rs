@@ -116,6 +116,8 @@ fn differences(ours: &str, theirs: &str, kinds: &[&str]) -> BTreeSet<String> {
                 (_, _, None) => "only kingbus",
                 // The time of the read.
                 ("ts", ..) if line == "snapshot" => continue,
+                // kingbus has the time of the commit, and Maxwell that of the statement.
+                ("ts", Some(ours), Some(theirs)) if is_shortly_after(ours, theirs) => continue,
                 ("data" | "old", Some(ours), Some(theirs)) => {
                     found.extend(differing(ours, theirs).map(|column| {
                         let kind = kinds[column[1..].parse::<usize>().expect("a numbered column")];
@@ -131,6 +133,11 @@ fn differences(ours: &str, theirs: &str, kinds: &[&str]) -> BTreeSet<String> {
     }
     assert_eq!(ours.next(), None, "Maxwell has no such line");
     found
+}
+
+fn is_shortly_after(later: &Value, earlier: &Value) -> bool {
+    let seconds = |time| spelling(Some(time)).parse::<i64>().expect("seconds");
+    (0..=wait::timeout().as_secs() as i64).contains(&(seconds(later) - seconds(earlier)))
 }
 
 fn differing<'a>(ours: &'a Value, theirs: &'a Value) -> impl Iterator<Item = &'a String> {

@@ -167,6 +167,10 @@ fn slow_attached_source_outlives_its_node() {
 fn slow_candidate_of_a_private_stream_catches_up_with_its_own_account() {
     let mut set = ReplicaSet::start("private-stream", Layout { nodes: 3, ..LAYOUT });
     set.source(&["remove", &set.address(1)]);
+    // A follower lists the candidates of the leader's last report.
+    for node in &set.cluster.nodes {
+        node.wait_output(&["candidates"], "There is no candidate");
+    }
     assert_contains(&set.source(&ARM), &["no candidate", "fence"]);
     set.follower().eventually(&["failover", "disable"]);
     set.source(&["unset"]);
