@@ -130,7 +130,13 @@ impl Reads {
             tables: tables.clone(),
             sweep: Sweep::Nothing,
         });
-        self.mark_leftovers(tables, scn);
+        // A mark that can leave rows outlasts that read, and still names the transaction that caused it.
+        let is_marked = stored.stale.marks().any(|(marked, mark)| {
+            *marked == tables && mark.reasons().any(StaleReason::leaves_rows)
+        });
+        if !is_marked {
+            self.mark_leftovers(tables, scn);
+        }
     }
 
     /// Starts a comparison if the table is stale, or its group's read may repair a mark.
