@@ -6,7 +6,7 @@ use kingbus_log::state::failover_state::Server;
 
 use crate::checks::gtids;
 use crate::choice::Chooser;
-use crate::mysql::{Observation, REPLICA_ENABLED};
+use crate::mysql::{Channel, Observation, REPLICA_ENABLED};
 
 const OR_FORCE: &str = "or accept the loss with `kingbus switchover --force`.";
 
@@ -87,7 +87,7 @@ impl Chooser<'_> {
                     gtids(&lost)
                 ));
             }
-            if self.has_unlisted_backlog(seen) {
+            if has_unlisted_backlog(seen, |channel| topology.is_direct(channel)) {
                 return Some(format!(
                     "{server} replicates from the source by position, and has not applied all of its relay \
                      log. Let it finish, {OR_FORCE}"
@@ -107,17 +107,6 @@ impl Chooser<'_> {
                 gtids(&lost)
             )
         })
-    }
-
-    /// Whether a server has received events from the source whose GTIDs it does not report.
-    fn has_unlisted_backlog(&self, seen: &Observation) -> bool {
-        let mut channels = seen.channels.iter().flatten();
-        seen.is_mariadb()
-            && channels.any(|channel| {
-                self.topology.is_direct(channel)
-                    && !channel.auto_position
-                    && channel.has_unapplied_events
-            })
     }
 
     /// Explains what would be lost if a new source whose promotion has failed were replaced by `to`. It
@@ -146,36 +135,67 @@ impl Chooser<'_> {
         if is_forced {
             return None;
         }
-        // Even if the new source is gone, another replica can show what it would have saved.
-        let mut replicas = topology.others().filter(|(server, _)| *server != origin);
+        // The last observations count, because the new source is usually gone by now.
+        let mut replicas = topology
+            .servers
+            .iter()
+            .filter(|(server, _)| *server != origin);
         replicas.find_map(|(server, watch)| {
-            let lost = self.unstored_from(origin, watch.current()?).minus(kept);
-            (!lost.is_empty()).then(|| {
-                format!(
+            let seen = watch.seen.as_ref()?;
+            let lost = self.unstored_from(origin, seen).minus(kept);
+            if !lost.is_empty() {
+                return Some(format!(
                     "It is not replaced, because {server} has {}, which {to} cannot get. Bring the new \
                      source back, {OR_FORCE}",
                     gtids(&lost)
+                ));
+            }
+            let has_backlog = has_unlisted_backlog(seen, |channel| self.is_from(origin, channel));
+            (has_backlog && to != origin).then(|| {
+                format!(
+                    "It is not replaced, because {server} replicates from {origin} by position, and has not \
+                     applied all of its relay log. Let it finish, {OR_FORCE}"
                 )
             })
         })
     }
 
-    /// Returns the transactions that a server has received directly from `origin`, and the cluster has not.
+    /// Returns the transactions of `origin` that a server has received or executed, and the cluster has not.
     fn unstored_from(&self, origin: &Server, seen: &Observation) -> GtidSet {
-        let topology = self.topology;
-        let last_seen = topology
-            .servers
-            .get(origin)
-            .and_then(|watch| watch.seen.as_ref());
         let mut received = GtidSet::new();
-        for channel in seen.channels.iter().flatten() {
-            // A new leader may never have seen it.
-            let is_direct = (&channel.host, channel.port) == (&origin.host, origin.port)
-                || last_seen.is_some_and(|origin| channel.source_uuid == Some(origin.uuid));
-            if is_direct {
-                received.union(&channel.retrieved);
+        let channels = seen.channels.iter().flatten();
+        for channel in channels.filter(|channel| self.is_from(origin, channel)) {
+            received.union(&channel.retrieved);
+            // A restart can reset the relay log, and with it the retrieved set.
+            if let Some(uuid) = channel.source_uuid {
+                received.union(&seen.executed.of_uuid(uuid));
             }
         }
-        received.minus(&topology.view.applied.executed)
+        if let Some(origin) = self.last_seen(origin) {
+            received.union(&seen.executed.of_uuid(origin.uuid));
+            received.union(&seen.executed.intersection(&origin.executed));
+        }
+        received.minus(&self.topology.view.applied.executed)
     }
+
+    fn is_from(&self, origin: &Server, channel: &Channel) -> bool {
+        (&channel.host, channel.port) == (&origin.host, origin.port)
+            || self
+                .last_seen(origin)
+                .is_some_and(|origin| channel.source_uuid == Some(origin.uuid))
+    }
+
+    /// A new leader may never have seen the server.
+    fn last_seen(&self, server: &Server) -> Option<&Observation> {
+        self.topology.servers.get(server)?.seen.as_deref()
+    }
+}
+
+/// Whether a server has received events on a direct channel whose GTIDs it does not report.
+fn has_unlisted_backlog(seen: &Observation, is_direct: impl Fn(&Channel) -> bool) -> bool {
+    let mut channels = seen.channels.iter().flatten();
+    seen.is_mariadb()
+        && channels.any(|channel| {
+            is_direct(channel) && !channel.auto_position && channel.has_unapplied_events
+        })
 }

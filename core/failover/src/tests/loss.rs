@@ -1,6 +1,7 @@
 //! Tests what keeps a failed promotion from moving on to the next candidate.
 
 use super::*;
+use crate::servers::Reach;
 
 #[test]
 fn new_source_that_is_gone_is_not_replaced_while_a_replica_has_more() {
@@ -14,6 +15,38 @@ fn new_source_that_is_gone_is_not_replaced_while_a_replica_has_more() {
                 set.see(3, ahead);
             },
             true,
+        ),
+        (
+            "db3 has applied it and reset its relay log",
+            |set| {
+                set.forget(1);
+                set.see(3, restarted);
+            },
+            true,
+        ),
+        (
+            "db3 has applied it and has no channel",
+            |set| set.see(3, detached),
+            true,
+        ),
+        (
+            "db3 does not say what it has received",
+            |set| set.see(3, by_position),
+            true,
+        ),
+        (
+            "only the new source had it",
+            |set| {
+                set.see(2, detached);
+                let watch = set.reconciler.servers.get_mut(&db(2)).expect("seen");
+                watch.reach = Reach::Silent("timed out".to_owned());
+            },
+            true,
+        ),
+        (
+            "db3 has an errant transaction",
+            |set| set.see(3, |seen| seen.executed.union(&gtids(3, 1))),
+            false,
         ),
         (
             "the next candidate has it too",
@@ -58,10 +91,34 @@ fn with_unreachable_new_source() -> Fixture {
 /// It has received one more transaction from db1, and not applied it.
 fn ahead(seen: &mut Observation) {
     seen.channels = Some(vec![Channel {
+        retrieved: gtids(1, 11),
+        ..channel_from_db1()
+    }]);
+}
+
+fn restarted(seen: &mut Observation) {
+    seen.executed = gtids(1, 11);
+    seen.channels = Some(vec![channel_from_db1()]);
+}
+
+fn detached(seen: &mut Observation) {
+    seen.executed = gtids(1, 11);
+    detach(seen);
+}
+
+fn by_position(seen: &mut Observation) {
+    seen.version = "11.8.9-MariaDB".to_owned();
+    seen.channels = Some(vec![Channel {
+        has_unapplied_events: true,
+        ..channel_from_db1()
+    }]);
+}
+
+fn channel_from_db1() -> Channel {
+    Channel {
         host: "db1".to_owned(),
         port: 3306,
         source_uuid: Some(uuid(1)),
-        retrieved: gtids(1, 11),
         ..Channel::default()
-    }]);
+    }
 }
