@@ -208,3 +208,16 @@ impl Flag {
 fn number(text: &str) -> Result<u64, std::num::ParseIntError> {
     if text.is_empty() { Ok(0) } else { text.parse() }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::setting_name;
+
+    #[test]
+    fn unset_accepts_an_option_or_its_setting_with_spaces() {
+        for text in ["batch-size", " --batch-size", "batch_size "] {
+            assert_eq!(setting_name(text).as_deref(), Ok("batch_size"));
+        }
+        assert!(setting_name("batch size").is_err());
+    }
+}
