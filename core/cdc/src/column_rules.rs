@@ -2,8 +2,8 @@
 
 use kingbus_api::schema::TableDescription;
 use kingbus_rows::table_map::{Column, Table};
-use kingbus_schema::filter::Treatment;
-use kingbus_schema::{Ddl, Definition, Name, Renames, SchemaFollower};
+use kingbus_schema::filter::{TableRules, Treatment};
+use kingbus_schema::{Ddl, Definition, Name, Renames, SchemaFollower, Selection};
 
 use crate::error::TableError;
 use crate::table_cache::Scope;
@@ -17,7 +17,30 @@ pub(crate) struct SeenRenames {
     lacks_history: bool,
 }
 
+/// A sink's column rules, with the renames that its stream knows of. The default is no rules.
+#[derive(Clone, Debug, Default)]
+pub struct ColumnRules {
+    selection: Box<Selection>,
+    lacks_history: bool,
+}
+
+impl ColumnRules {
+    pub fn of(&self, table: &Name) -> Option<TableRules> {
+        let mut rules = self.selection.table_rules(table)?;
+        rules.may_hide_renamed |= self.lacks_history;
+        Some(rules)
+    }
+}
+
 impl Scope {
+    /// Returns `None` unless the stream is that of a sink with column rules.
+    pub(crate) fn sink_rules(&self) -> Option<ColumnRules> {
+        (self.is_sink && self.filter.has_column_rules()).then(|| ColumnRules {
+            selection: Box::new(self.filter.clone()),
+            lacks_history: self.seen.lacks_history,
+        })
+    }
+
     pub(crate) fn wants_column(&self, name: &Name, column: &str) -> bool {
         *self.treatment(name, column) != Treatment::Exclude
     }

@@ -11,6 +11,7 @@ use kingbus_binlog::scn::Scn;
 use kingbus_rows::row::Header;
 use kingbus_schema::Name;
 
+use crate::ColumnRules;
 use crate::snapshot::Milestone;
 
 /// How the value of a [`Change`] is encoded.
@@ -35,6 +36,8 @@ pub enum Event {
         /// They must be stored together with the progress.
         milestones: Vec<Milestone>,
     },
+    /// Precedes each boundary with milestones, if the sink has column rules.
+    ColumnRules(ColumnRules),
     /// The transaction has changed rows without row events.
     Stale {
         scn: Scn,
@@ -75,6 +78,8 @@ pub struct Change {
     /// Set if the value is an Avro datum: its Kafka Connect schema, as JSON.
     pub avro_schema: Option<Arc<[u8]>>,
     pub headers: Vec<Header>,
+    /// The [fingerprint](kingbus_schema::filter::TableRules::fingerprint) of its table's column rules.
+    pub rules_fingerprint: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

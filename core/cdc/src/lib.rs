@@ -30,5 +30,6 @@ mod stream;
 pub mod table_cache;
 
 pub use catch_up::CatchUp;
+pub use column_rules::ColumnRules;
 pub use connect::{ConnectSchemas, connect_schemas};
 pub use stream::{Changes, ServiceWrites, StreamOptions, Unreadable, Write, Writes};

@@ -75,6 +75,8 @@ pub struct SelectedTable {
     reduced: Option<(Table, Vec<usize>)>,
     /// Applies to the images after that reduction.
     pub(crate) masks: Option<Masks>,
+    /// Set for a sink, if the table has column rules.
+    pub(crate) rules_fingerprint: Option<u64>,
     pub(crate) shape: RecordShape,
     /// Whether its keys need column defaults that the schema history does not have.
     pub(crate) lacks_defaults: bool,
@@ -396,10 +398,12 @@ impl Tables {
         let shape = self.style.shape(visible, |column| {
             self.scope.unmasked(&name, definition?, column)
         });
+        let rules = self.scope.sink_rules().and_then(|rules| rules.of(&name));
         SelectedTable {
             logged,
             reduced,
             masks,
+            rules_fingerprint: rules.map(|rules| rules.fingerprint),
             shape,
             lacks_defaults: false,
             serial: self.parsed,

@@ -136,6 +136,23 @@ impl Renames {
         }
     }
 
+    /// Returns a table's name, and those that it was renamed to up to transaction `number`, in lower case.
+    pub(crate) fn later_names(&self, table: &Name, number: u64) -> BTreeSet<Name> {
+        let mut renamed_to: BTreeMap<Name, Vec<&Name>> = BTreeMap::new();
+        for ((new, rename), _) in self.all.iter().filter(|(_, from)| **from <= number) {
+            if let Rename::Table { old } = rename {
+                renamed_to.entry(folded(old)).or_default().push(new);
+            }
+        }
+        let mut names = BTreeSet::new();
+        let mut pending = vec![folded(table)];
+        while let Some(name) = pending.pop() {
+            pending.extend(renamed_to.remove(&name).into_iter().flatten().cloned());
+            names.insert(name);
+        }
+        names
+    }
+
     pub(crate) fn renumber(&mut self, renumbered: impl Fn(u64) -> u64) {
         self.lineage.renumber(&renumbered);
         for number in Arc::make_mut(&mut self.all).values_mut() {
@@ -187,7 +204,14 @@ impl Renames {
     }
 }
 
-impl FormerNames<'_> {
+impl<'a> FormerNames<'a> {
+    /// Returns the old and the new name of each column rename.
+    pub(crate) fn renamed_columns(&self) -> impl Iterator<Item = (&'a str, &'a str)> {
+        self.columns
+            .iter()
+            .flat_map(|(new, former)| former.iter().map(|old| (*old, *new)))
+    }
+
     /// Returns a column's present and former names in lower case.
     pub(crate) fn of_column(&self, column: &str) -> BTreeSet<String> {
         let column = fold_case(column);

@@ -5,19 +5,18 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kingbus_api::sink_tables::{StaleReason, TableSet};
-use kingbus_api::stream_position::{Progress, StreamPosition};
+use kingbus_api::stream_position::Progress;
 use kingbus_base::fingerprint::Fingerprint;
 use kingbus_base::version::Version;
-use kingbus_binlog::gtid::Uuid;
 use kingbus_binlog::scn::Scn;
 use kingbus_cdc::event::{Change, ChangeKind, Defect, Event};
 use kingbus_log::state::delivery::{Delivery, DeliveryChange};
 use kingbus_schema::Name;
 
-use crate::comparison::{ColumnRules, Leftover, SINK_HEADER, Swept, sink_header};
+use crate::comparison::{Leftover, Swept};
+use crate::headers::Headers;
 use crate::outbox::{Advance, Outbox};
 use crate::reads::Reads;
-use crate::record::Header;
 use crate::worker::{Assignment, End};
 use crate::{Config, OnStale, Partition, Record, RecordKind, Route};
 
@@ -29,8 +28,7 @@ pub(crate) struct Intake {
     config: Arc<Config>,
     reads: Reads,
     routes: BTreeMap<Arc<Name>, Arc<Route>>,
-    /// Those that every change has.
-    headers: Option<Arc<[Header]>>,
+    headers: Headers,
     /// The position after all records so far.
     scn: Scn,
     lines: u64,
@@ -47,13 +45,8 @@ pub(crate) struct Intake {
 impl Intake {
     pub(crate) fn new(config: Arc<Config>, claimed: &Assignment, reads: Reads) -> Intake {
         let position = &claimed.position;
-        let mut headers = context_headers(&config, position);
-        if config.policy.names_sink {
-            let rules = ColumnRules::of(&config, claimed.folds_case);
-            headers.push((SINK_HEADER, sink_header(claimed.sink_id(), rules.as_ref())));
-        }
         Intake {
-            headers: (!headers.is_empty()).then(|| headers.into()),
+            headers: Headers::new(&config, claimed),
             boundary: None,
             config,
             reads,
@@ -156,6 +149,7 @@ impl Intake {
                 }
                 self.mark(tables, StaleReason::Skipped, scn, outbox);
             }
+            Event::ColumnRules(rules) => self.reads.read_back.set_column_rules(rules),
             Event::AwaitingSchema(_) => {}
             Event::MissesCascades(misses) => {
                 outbox.push_advance(self.advance(vec![DeliveryChange::SetMissesCascades(misses)]))
@@ -218,7 +212,7 @@ impl Intake {
                 key,
                 value,
                 avro_schema: None,
-                headers: self.headers.clone(),
+                headers: self.headers.of_record(Vec::new(), None),
             };
             self.push(record, outbox);
             outbox.push_advance(Advance {
@@ -322,18 +316,9 @@ impl Intake {
         } else {
             format!("{scn}/{line}")
         };
-        let headers = if change.headers.is_empty() {
-            self.headers.clone()
-        } else {
-            let own = change
-                .headers
-                .into_iter()
-                .map(|(name, value)| (name, value.into()));
-            Some(
-                own.chain(self.headers.as_deref().unwrap_or_default().iter().cloned())
-                    .collect(),
-            )
-        };
+        let headers = self
+            .headers
+            .of_record(change.headers, change.rules_fingerprint);
         let record = Record {
             route,
             kind,
@@ -401,22 +386,4 @@ impl Intake {
             changes,
         }
     }
-}
-
-/// Returns the headers with which Debezium identifies its task. A run is identified by where it starts.
-fn context_headers(config: &Config, position: &StreamPosition) -> Vec<Header> {
-    if config.settings.debezium_compatible != Some(true) {
-        return Vec::new();
-    }
-    let run = u128::from(Fingerprint::of(&config.name)) << 64 | u128::from(position.scn.0);
-    let name = config.stream.server_name().to_owned();
-    vec![
-        ("__debezium.context.connectorLogicalName", name.into()),
-        ("__debezium.context.taskId", "0".into()),
-        ("__debezium.context.connectorName", "mysql".into()),
-        (
-            "__debezium.context.runId",
-            Uuid(run.to_be_bytes()).to_string().into(),
-        ),
-    ]
 }

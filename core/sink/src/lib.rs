@@ -16,6 +16,7 @@ mod batch_size;
 pub mod comparison;
 mod config;
 mod datum;
+mod headers;
 mod intake;
 pub mod kafka;
 mod lease;

@@ -7,13 +7,18 @@ use std::sync::Arc;
 
 use kingbus_api::sink_tables::TableSet;
 use kingbus_binlog::scn::Scn;
+use kingbus_cdc::ColumnRules;
 use kingbus_schema::Name;
 
 use crate::comparison::Request;
 use crate::worker::Output;
 
 #[derive(Debug, Default)]
-pub(crate) struct ReadBack(Option<(Request, Stage)>);
+pub(crate) struct ReadBack {
+    comparison: Option<(Request, Stage)>,
+    /// As of the latest milestone.
+    rules: ColumnRules,
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
@@ -27,16 +32,20 @@ enum Stage {
 impl ReadBack {
     pub(crate) fn start(&mut self, request: Request) {
         assert!(!self.holds_stream());
-        self.0 = Some((request, Stage::LoadDue));
+        self.comparison = Some((request, Stage::LoadDue));
+    }
+
+    pub(crate) fn set_column_rules(&mut self, rules: ColumnRules) {
+        self.rules = rules;
     }
 
     /// Ends the comparison, and returns its table.
     pub(crate) fn stop(&mut self) -> Option<Arc<Name>> {
-        self.0.take().map(|(request, _)| request.table)
+        self.comparison.take().map(|(request, _)| request.table)
     }
 
     pub(crate) fn table(&self) -> Option<&Arc<Name>> {
-        self.0.as_ref().map(|(request, _)| &request.table)
+        self.comparison.as_ref().map(|(request, _)| &request.table)
     }
 
     pub(crate) fn holds_stream(&self) -> bool {
@@ -54,10 +63,13 @@ impl ReadBack {
 
     /// Returns the call that is due. The outbox must be empty.
     pub(crate) fn call(&mut self, scn: Scn) -> Option<Output> {
-        let (request, stage) = self.0.as_mut()?;
+        let (request, stage) = self.comparison.as_mut()?;
         let (next, output) = match stage {
             Stage::LoadDue => (Stage::Loading, Output::LoadTopic(request.clone())),
-            Stage::SweepDue => (Stage::Sweeping, Output::Sweep(scn)),
+            Stage::SweepDue => (
+                Stage::Sweeping,
+                Output::Sweep(scn, self.rules.of(&request.table)),
+            ),
             Stage::Loading | Stage::Filtering | Stage::Sweeping => return None,
         };
         *stage = next;
@@ -84,11 +96,11 @@ impl ReadBack {
     }
 
     fn stage(&self) -> Option<Stage> {
-        self.0.as_ref().map(|(_, stage)| *stage)
+        self.comparison.as_ref().map(|(_, stage)| *stage)
     }
 
     fn advance(&mut self, from: Stage, to: Stage) {
-        let (_, stage) = self.0.as_mut().expect("there is a comparison");
+        let (_, stage) = self.comparison.as_mut().expect("there is a comparison");
         assert_eq!(std::mem::replace(stage, to), from);
     }
 }

@@ -12,9 +12,9 @@ use kingbus_cdc::StreamOptions;
 use kingbus_cdc::event::{ChangeKind, Defect, Event};
 use kingbus_cdc::snapshot::{Milestone, SnapshotOptions};
 use kingbus_schema::Name;
-use kingbus_schema::filter::pattern_of;
+use kingbus_schema::filter::{TableRules, pattern_of};
 
-use crate::comparison::{ColumnRules, Purpose, Request};
+use crate::comparison::{Purpose, Request};
 use crate::worker::Assignment;
 use crate::{Config, Partition, Record, RecordKind, Route, tables};
 
@@ -25,6 +25,7 @@ pub struct Verification {
     scn: Scn,
     read_at: Option<Scn>,
     is_complete: bool,
+    rules: Option<TableRules>,
     /// Why the rows that were read may not be the table's.
     doubt: Option<String>,
     /// Why the read is delayed.
@@ -52,7 +53,6 @@ pub fn request(config: &Config, stored: &Assignment, table: Name) -> Result<Requ
         topic: topics.of_table(&table.0, &table.1),
         table: Arc::new(table),
         sink_id: stored.sink_id(),
-        column_rules: ColumnRules::of(config, stored.folds_case),
         purpose: Purpose::Verification,
     })
 }
@@ -76,6 +76,7 @@ impl Verification {
             scn: start,
             read_at: Some(newest),
             is_complete: false,
+            rules: None,
             doubt: None,
             delay: None,
         }
@@ -129,6 +130,7 @@ impl Verification {
                 Event::Lost { tables, text, .. } if tables.contains(&self.tables()) => {
                     return Err(text);
                 }
+                Event::ColumnRules(rules) => self.rules = rules.of(&self.route.table),
                 Event::SnapshotWaiting(text) => self.delay = Some(text),
                 Event::Failed(refusal) => return Err(refusal.text),
                 Event::Change(_)
@@ -144,6 +146,10 @@ impl Verification {
 
     pub fn is_complete(&self) -> bool {
         self.is_complete
+    }
+
+    pub fn column_rules(&self) -> Option<TableRules> {
+        self.rules
     }
 
     /// Returns why a table without differences still does not count as checked.

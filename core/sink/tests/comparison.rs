@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use kingbus_api::sink_tables::TopicDifferences;
 use kingbus_binlog::scn::Scn;
+use kingbus_schema::filter::TableRules;
 use kingbus_sink::comparison::{
     Comparison, JsonCodec, Purpose, Request, SINK_HEADER, Stamp, TopicRecord,
 };
@@ -12,6 +13,10 @@ use kingbus_sink::{Partition, Record, RecordKind, Route};
 use serde_json::{Value, json};
 
 const SINK: &str = "0000000000000001";
+const NOW: Stamp = Stamp {
+    scn: Scn(9),
+    unix_us: 0,
+};
 
 /// It has one partition.
 #[derive(Default)]
@@ -41,11 +46,9 @@ impl Topic {
         comparison
             .filter(&mut records, &JsonCodec)
             .expect("filtered");
-        let at = Stamp {
-            scn: Scn(9),
-            unix_us: 0,
-        };
-        let deletes = comparison.sweep(&self.0, &JsonCodec, at).expect("swept");
+        let deletes = comparison
+            .sweep(&self.0, &JsonCodec, NOW, None)
+            .expect("swept");
         let upserts = records.into_iter().map(|record| (record.key, record.value));
         let sent =
             Vec::from_iter(upserts.chain(deletes.into_iter().map(|one| (one.key, one.value))));
@@ -101,7 +104,6 @@ fn request(purpose: Purpose) -> Request {
         table: Arc::new(("d".to_owned(), "t".to_owned())),
         topic: "topic".to_owned(),
         sink_id: 1,
-        column_rules: None,
         purpose,
     }
 }
@@ -236,11 +238,9 @@ fn row_is_sent_again_after_the_delete_of_another_spelling_of_its_key() {
     comparison
         .filter(&mut table.clone(), &JsonCodec)
         .expect("filtered");
-    let at = Stamp {
-        scn: Scn(9),
-        unix_us: 0,
-    };
-    let deletes = comparison.sweep(&topic.0, &JsonCodec, at).expect("swept");
+    let deletes = comparison
+        .sweep(&topic.0, &JsonCodec, NOW, None)
+        .expect("swept");
     let have_others = deletes.iter().map(|delete| delete.has_other_spellings);
     assert_eq!(Vec::from_iter(have_others), [true, false]);
 
@@ -251,4 +251,50 @@ fn row_is_sent_again_after_the_delete_of_another_spelling_of_its_key() {
             Vec::from_iter(expected.iter().map(|name| named(name).key))
         );
     }
+}
+
+fn under_rules(fingerprint: u64, record: Record) -> Record {
+    let header = format!("{SINK}/{fingerprint:016x}");
+    Record {
+        headers: Some(Arc::new([(SINK_HEADER, header.into())])),
+        ..record
+    }
+}
+
+#[test]
+fn leftover_that_may_have_a_hidden_value_is_neither_deleted_nor_shown() {
+    let topic = Topic::of(&[
+        v(1, 0),
+        under_rules(6, v(2, 0)),
+        under_rules(7, row(3, json!({ "id": 3, "tmp": 0 }))),
+        under_rules(7, v(4, 0)),
+    ]);
+    for (may_hide_renamed, deleted) in [(false, &[3, 4][..]), (true, &[4])] {
+        let mut comparison = topic.load(&request(Purpose::Repair));
+        let mut table = as_reads(&[under_rules(7, v(5, 0))]);
+        comparison.filter(&mut table, &JsonCodec).expect("filtered");
+        let rules = Some(TableRules {
+            fingerprint: 7,
+            may_hide_renamed,
+        });
+        let deletes = comparison
+            .sweep(&topic.0, &JsonCodec, NOW, rules)
+            .expect("swept");
+        let examples = comparison.finish().expect("complete").examples;
+        for id in 1..=4 {
+            let is_deleted = deletes.iter().any(|delete| delete.key == key(id));
+            let is_shown = examples.iter().any(|example| example.key == key(id));
+            assert_eq!([is_deleted, is_shown], [deleted.contains(&id); 2], "{id}");
+        }
+    }
+}
+
+#[test]
+fn equal_row_under_earlier_rules_is_sent_again_but_is_no_difference() {
+    let table = as_reads(&[1, 2].map(|id| under_rules(7, v(id, 0))));
+    let topic = || Topic::of(&[under_rules(6, v(1, 0)), under_rules(7, v(2, 0))]);
+    let (sent, _) = topic().repair(&request(Purpose::Repair), table.clone());
+    assert_eq!(sent, [key(1)]);
+    let (_, found) = topic().repair(&request(Purpose::Verification), table);
+    assert_eq!(found.different, 0);
 }

@@ -171,7 +171,6 @@ fn assert_repair_sends_only_differences(all: &[Record], settings: &Value) {
         table: first.route.table.clone(),
         topic: first.route.topic.clone(),
         sink_id: Topic::sink_id(first),
-        column_rules: None,
         purpose: Purpose::Repair,
     };
     let upserts = all

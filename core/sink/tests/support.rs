@@ -149,7 +149,7 @@ impl Node {
                     None => Ok(self.position_record.clone()),
                 }),
                 Output::LoadTopic(_) => Input::TopicLoaded(Err("it cannot be read".to_owned())),
-                Output::Sweep(_) => unreachable!("no topic was loaded"),
+                Output::Sweep(..) => unreachable!("no topic was loaded"),
                 Output::Close => Input::Closed,
                 Output::Reread(jobs) => {
                     self.rereads.extend(jobs.into_iter().map(|job| job.tables));
@@ -182,6 +182,7 @@ pub(crate) fn row(kind: ChangeKind, scn: u64, key: &'static str) -> Change {
         value: "{}".into(),
         avro_schema: None,
         headers: Vec::new(),
+        rules_fingerprint: None,
     }
 }
 

@@ -56,7 +56,7 @@ impl Node {
                 self.read = claimed.position.scn.0;
                 Input::Opened(Ok(world.log.config.clone()))
             }
-            Some(Output::Fence | Output::LoadTopic(_) | Output::Sweep(_)) => {
+            Some(Output::Fence | Output::LoadTopic(_) | Output::Sweep(..)) => {
                 unreachable!("fencing is off")
             }
             Some(Output::Close) => {

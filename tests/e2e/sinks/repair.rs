@@ -198,6 +198,72 @@ fn delete_does_not_repeat_a_value_that_has_been_hidden_since() {
 }
 
 #[test]
+fn delete_does_not_repeat_a_value_that_a_rename_hides() {
+    rename_hides_a_value(Version::V8_4);
+}
+
+#[test]
+fn slow_delete_does_not_repeat_a_value_that_a_rename_hides_on_mariadb() {
+    rename_hides_a_value(Version::Maria11_8);
+}
+
+fn rename_hides_a_value(version: Version) {
+    let stage = shop("repair-renamed", version);
+    let registry = FakeRegistry::start(&stage.scratch);
+    let excluding = add_sink(&stage, "--exclude-columns *.*.ssn");
+    let masking = add_sink(
+        &stage,
+        &format!("--mask-columns *.*.ssn {}", registry.options()),
+    );
+    let unaffected = add_sink(&stage, "--exclude-columns *.*.password");
+    stage.run(&[
+        "DELETE FROM d.users WHERE id = 0",
+        "ALTER TABLE d.orders RENAME COLUMN state TO ssn",
+    ]);
+    for sink in [&excluding, &masking, &unaffected] {
+        wait_state(&stage, sink, "stale");
+        run(&stage, &format!("sink repair {sink}"));
+    }
+    wait_state(&stage, &unaffected, "live");
+    assert_eq!(
+        count_records(&format!("{unaffected}.d.orders")),
+        [50, 10, 10]
+    );
+    for sink in [&excluding, &masking] {
+        stage
+            .node()
+            .wait_output(&["sink", "show", sink], "now excludes or masks");
+        assert_eq!(count_records(&format!("{sink}.d.orders")), [50, 0, 0]);
+        operator(&stage)
+            .run(&format!("sink verify {sink}"))
+            .expect(1, "leftover (key withheld)");
+    }
+}
+
+#[test]
+fn repair_after_a_new_rule_lets_later_repairs_delete() {
+    let stage = shop("repair-new-rule", Version::V8_0);
+    let sink = add_sink(&stage, "");
+    let repair = || {
+        wait_state(&stage, &sink, "stale");
+        run(&stage, &format!("sink repair {sink}"));
+        wait_state(&stage, &sink, "live");
+        count_records(&format!("{sink}.d.orders"))
+    };
+    run(
+        &stage,
+        &format!("sink set {sink} --exclude-columns *.*.ssn"),
+    );
+    assert_eq!(repair(), [60, 0, 0]);
+    stage.run(&["DELETE FROM d.users WHERE id = 0"]);
+    assert_eq!(repair(), [60, 10, 10]);
+    stage.run(&["ALTER TABLE d.orders RENAME COLUMN state TO ssn"]);
+    assert_eq!(repair(), [80, 10, 10]);
+    stage.run(&["DELETE FROM d.users WHERE id = 1"]);
+    assert_eq!(repair(), [80, 20, 20]);
+}
+
+#[test]
 fn repair_and_verify_are_exact_under_writes_and_in_a_shared_topic() {
     let stage = Stage::start("repair-churn", 1, Versions::all(Version::V8_0), &[]);
     create_tables(&stage.source, 300);

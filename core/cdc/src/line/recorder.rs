@@ -79,6 +79,14 @@ impl Recorder {
         }
     }
 
+    /// Adds an event before the boundary that was just added, whose progress and milestones stay together.
+    pub(crate) fn push_before_boundary(&mut self, event: Event) {
+        let boundary = self.events.pop();
+        assert!(matches!(boundary, Some((Event::Boundary { .. }, _))));
+        self.push(event);
+        self.events.extend(boundary);
+    }
+
     /// Returns a table's name, which consecutive rows share.
     pub(super) fn name(&mut self, database: &str, table: &str) -> Arc<Name> {
         if self.last_table.1 != table || self.last_table.0 != database {

@@ -85,6 +85,7 @@ impl Lines {
                 defect,
                 avro_schema,
                 headers,
+                rules_fingerprint: selected.rules_fingerprint,
                 ..change
             }),
             start,
@@ -134,6 +135,7 @@ impl Lines {
             value: Bytes::new(),
             avro_schema: None,
             headers: Vec::new(),
+            rules_fingerprint: None,
         }
     }
 

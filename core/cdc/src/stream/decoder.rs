@@ -18,6 +18,7 @@ use super::warnings::{TableWarning, Warnings};
 use super::xa::Xa;
 use super::{StreamOptions, Unreadable, ddl};
 use crate::error::DecodeError;
+use crate::event::Event;
 use crate::line::{Lines, Op, Transaction};
 use crate::scanner::STATEMENT_BYTES_SHOWN;
 use crate::snapshot::Snapshot;
@@ -177,7 +178,14 @@ impl Decoder {
         snapshot.step(&mut self.tables, &self.schema, &mut self.lines, out);
         let milestones = snapshot.take_milestones();
         self.warnings.note_milestones(&milestones);
+        let has_milestones = !milestones.is_empty();
         self.lines.record_boundary(milestones);
+        if has_milestones
+            && let Some(recorder) = &mut self.lines.recorder
+            && let Some(rules) = self.tables.scope.sink_rules()
+        {
+            recorder.push_before_boundary(Event::ColumnRules(rules));
+        }
         if starts_table {
             self.note_missing_defaults();
         }

@@ -124,12 +124,6 @@ impl Selection {
         })
     }
 
-    /// Whether a column with this name may inherit a rule from another table.
-    pub fn has_rule_for_name(&self, column: &str) -> bool {
-        let column = fold_case(column);
-        self.columns.iter().any(|rule| rule.column.matches(&column))
-    }
-
     /// Returns the strictest treatment of a column and of those that it gets its values from: under its
     /// former names, in the table that its own is a copy of, and in its expression.
     pub fn treatment(&self, table: &Name, column: &str) -> &Treatment {
@@ -216,7 +210,7 @@ impl Selection {
         })
     }
 
-    fn treatment_by_name(&self, table: &Name, column: &str) -> &Treatment {
+    pub(super) fn treatment_by_name(&self, table: &Name, column: &str) -> &Treatment {
         let mut list = self
             .rules_of(table)
             .filter(|rule| rule.treatment == Treatment::Include)
@@ -244,7 +238,10 @@ impl Selection {
         })
     }
 
-    fn rules_of<'a>(&'a self, (database, table): &Name) -> impl Iterator<Item = &'a ColumnRule> {
+    pub(super) fn rules_of<'a>(
+        &'a self,
+        (database, table): &Name,
+    ) -> impl Iterator<Item = &'a ColumnRule> {
         self.columns
             .iter()
             .filter(|rule| rule.table.covers(database, table))

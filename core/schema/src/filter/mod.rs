@@ -6,6 +6,7 @@ mod columns;
 mod pattern;
 mod sets;
 pub mod shadow;
+mod table_rules;
 
 use std::borrow::Cow;
 
@@ -16,6 +17,7 @@ pub use self::columns::{MaskKey, Treatment};
 pub use self::pattern::InvalidPattern;
 use self::pattern::{Glob, Pattern, parse_list};
 pub use self::sets::pattern_of;
+pub use self::table_rules::TableRules;
 use crate::{History, Name, Renames, fold_case, service_tables};
 
 /// The tables and columns that a request asks for, or that a token may read. The default is all.

@@ -24,7 +24,7 @@ impl fmt::Display for InvalidPattern {
 }
 
 /// A pattern for one name: the literal pieces between its wildcards. There is at least one.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 pub(super) struct Glob(Vec<String>);
 
 impl Glob {

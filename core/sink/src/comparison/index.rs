@@ -134,12 +134,7 @@ impl Entry {
     }
 
     fn decode(slot: &[u8; SLOT_BYTES]) -> Option<Entry> {
-        let writers = [
-            Writer::ThisSink,
-            Writer::EarlierRules,
-            Writer::OtherSink,
-            Writer::Unknown,
-        ];
+        let writers = [Writer::ThisSink, Writer::OtherSink, Writer::Unknown];
         Some(Entry {
             writer: writers
                 .into_iter()

@@ -21,33 +21,36 @@ use std::sync::Arc;
 use bytes::Bytes;
 use kingbus_api::sink_tables::{DifferenceKind, KeyDifference, TopicDifferences};
 use kingbus_schema::Name;
+use kingbus_schema::filter::TableRules;
 
 pub use self::index::Scratch;
 use self::index::{Digest, Entry, Index};
 pub use self::message::{Codec, JsonCodec, Stamp};
-use self::message::{Meaning, key_format, key_text};
+use self::message::{Meaning, column_names, key_format, key_text};
 use self::partitioner::partition_of;
 use self::spellings::Spellings;
-use self::writer::Writer;
+pub use self::writer::SINK_HEADER;
 pub(crate) use self::writer::sink_header;
-pub use self::writer::{ColumnRules, SINK_HEADER};
+use self::writer::{Writer, header_of, rules_fingerprint};
 use crate::worker::Input;
 use crate::{Partition, Record, RecordKind};
 
 const EXAMPLES_MAX: usize = 10;
+/// Stands for a key that may have a hidden value.
+const WITHHELD_KEY: &str = "(key withheld)";
 
 #[derive(Clone, Debug)]
 pub struct Request {
     pub table: Arc<Name>,
     pub topic: String,
     pub sink_id: u64,
-    pub column_rules: Option<ColumnRules>,
     pub purpose: Purpose,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
-    /// A row that another producer has written is sent again, so that the sink may delete it later.
+    /// A row that was written by another producer, or under other column rules, is sent again, so that the
+    /// sink may delete it later.
     Repair,
     /// An operator has asked for all rows.
     Snapshot,
@@ -107,6 +110,8 @@ pub struct Comparison {
     end_markers: BTreeMap<i32, i64>,
     /// That of the latest key that the sink has sent.
     key_format: Option<u64>,
+    /// Those of the latest snapshot row.
+    columns: Vec<String>,
     differences: TopicDifferences,
     /// The keys that the table does not have, and whose last record is another producer's.
     unexplained: u64,
@@ -128,7 +133,7 @@ impl Comparison {
         scratch: Box<dyn Scratch>,
     ) -> Result<Comparison, Error> {
         Ok(Comparison {
-            sink: sink_header(request.sink_id, request.column_rules.as_ref()),
+            sink: sink_header(request.sink_id, None),
             request,
             partitions,
             salt,
@@ -136,6 +141,7 @@ impl Comparison {
             leftovers: 0,
             end_markers: BTreeMap::new(),
             key_format: None,
+            columns: Vec::new(),
             differences: TopicDifferences::default(),
             unexplained: 0,
         })
@@ -145,7 +151,7 @@ impl Comparison {
     pub fn load(&mut self, records: &[TopicRecord], codec: &dyn Codec) -> Result<(), Error> {
         for record in records {
             let meaning = Meaning::of(&record.value, &self.request.table, codec);
-            let writer = Writer::of(record, &self.sink, &self.request, codec);
+            let writer = Writer::of(record.sink.as_deref(), &self.sink);
             let may_be_row = meaning.row().is_some() || meaning == Meaning::Undecodable;
             let is_foreign = is_foreign(record, writer, meaning);
             let is_leftover =
@@ -157,7 +163,7 @@ impl Comparison {
             }
             let entry = Entry {
                 offset: record.offset,
-                row: meaning.row(),
+                row: self.row_hash(meaning, record.sink.as_deref()),
                 writer,
                 is_leftover,
             };
@@ -183,8 +189,16 @@ impl Comparison {
         let ours = |record: &&Record| {
             self.is_for_topic(record) && record.route.table == self.request.table
         };
-        if let Some(last) = records.iter().rfind(ours) {
+        let last = records.iter().rfind(ours);
+        let last_read = records
+            .iter()
+            .filter(ours)
+            .rfind(|record| record.kind == RecordKind::Read);
+        if let Some(last) = last {
             self.key_format = key_format(&last.key, codec);
+        }
+        if let Some(last) = last_read {
+            self.columns = column_names(&last.value, codec).unwrap_or_default();
         }
         let removed = records.len() - kept.len();
         *records = kept.iter().map(|index| records[*index].clone()).collect();
@@ -197,11 +211,13 @@ impl Comparison {
     }
 
     /// Takes the topic's next records a second time, and returns the deletes that are safe to send.
+    /// `rules` are the table's at the end of its read.
     pub fn sweep(
         &mut self,
         records: &[TopicRecord],
         codec: &dyn Codec,
         at: Stamp,
+        rules: Option<TableRules>,
     ) -> Result<Vec<Leftover>, Error> {
         let mut deletes = Vec::new();
         for record in records {
@@ -223,8 +239,14 @@ impl Comparison {
                 self.unexplained += 1;
                 continue;
             }
-            self.note(DifferenceKind::Leftover, &record.key, codec);
-            match self.delete(record, entry.writer, codec, at) {
+            let delete = if rules.is_some_and(|rules| self.may_reveal(record, rules, codec)) {
+                self.note(DifferenceKind::Leftover, || WITHHELD_KEY.to_owned());
+                Err("they may have values that the sink now excludes or masks")
+            } else {
+                self.note(DifferenceKind::Leftover, || key_text(&record.key, codec));
+                self.delete(record, entry.writer, codec, at)
+            };
+            match delete {
                 Ok(value) => deletes.push(Leftover {
                     key: record.key.clone(),
                     value,
@@ -271,7 +293,8 @@ impl Comparison {
         if record.key.is_empty() && record.route.table == self.request.table {
             return Err(Error::NoKey);
         }
-        let row = Meaning::of(&record.value, &self.request.table, codec).row();
+        let meaning = Meaning::of(&record.value, &self.request.table, codec);
+        let row = self.row_hash(meaning, header_of(record));
         let partition = partition_of(&record.key, self.partitions);
         let is_read = record.kind == RecordKind::Read;
         let marker = self.end_markers.get(&partition).copied();
@@ -301,13 +324,20 @@ impl Comparison {
         })?;
         if is_read {
             self.differences.rows += 1;
+            let key = || key_text(&record.key, codec);
             match stored.and_then(|stored| stored.row) {
-                None => self.note(DifferenceKind::Missing, &record.key, codec),
-                stored if stored != row => self.note(DifferenceKind::Different, &record.key, codec),
+                None => self.note(DifferenceKind::Missing, key),
+                stored if stored != row => self.note(DifferenceKind::Different, key),
                 Some(_) => {}
             }
         }
         Ok(stored.as_ref().is_some_and(is_redundant))
+    }
+
+    /// For a repair, equal rows differ if their column rules do.
+    fn row_hash(&self, meaning: Meaning, header: Option<&[u8]>) -> Option<u64> {
+        let rules = rules_fingerprint(header).filter(|_| self.request.purpose == Purpose::Repair);
+        Some(meaning.row()? ^ rules.unwrap_or(0))
     }
 
     /// Changes a key's entry, and returns the old one. A key that has never had a row gets none.
@@ -339,6 +369,16 @@ impl Comparison {
         spellings::note(&mut self.index, self.salt, key, is_delete, codec)
     }
 
+    /// Whether a record may have a value that is now hidden. Its delete would publish that value again.
+    fn may_reveal(&self, record: &TopicRecord, rules: TableRules, codec: &dyn Codec) -> bool {
+        if rules_fingerprint(record.sink.as_deref()) != Some(rules.fingerprint) {
+            return true;
+        }
+        rules.may_hide_renamed
+            && column_names(&record.value, codec)
+                .is_none_or(|names| names.iter().any(|name| !self.columns.contains(name)))
+    }
+
     /// A consumer may identify a row by its columns, so the delete of a key in an old partition or format
     /// could remove the row that has just been sent under its new one.
     fn delete(
@@ -348,9 +388,6 @@ impl Comparison {
         codec: &dyn Codec,
         at: Stamp,
     ) -> Result<Bytes, &'static str> {
-        if writer == Writer::EarlierRules {
-            return Err("they may have values that the sink now excludes or masks");
-        }
         if writer != Writer::ThisSink {
             return Err("nothing proves that this sink wrote them");
         }
@@ -365,7 +402,7 @@ impl Comparison {
             .ok_or("they cannot be decoded")
     }
 
-    fn note(&mut self, kind: DifferenceKind, key: &[u8], codec: &dyn Codec) {
+    fn note(&mut self, kind: DifferenceKind, key: impl FnOnce() -> String) {
         let differences = &mut self.differences;
         *match kind {
             DifferenceKind::Missing => &mut differences.missing,
@@ -373,8 +410,9 @@ impl Comparison {
             DifferenceKind::Leftover => &mut differences.leftover,
         } += 1;
         if differences.examples.len() < EXAMPLES_MAX {
-            let key = key_text(key, codec);
-            differences.examples.push(KeyDifference { kind, key });
+            differences
+                .examples
+                .push(KeyDifference { kind, key: key() });
         }
     }
 }

@@ -11,7 +11,7 @@ use kingbus_schema::Name;
 use tracing::info;
 
 use super::Reads;
-use crate::comparison::{ColumnRules, Request};
+use crate::comparison::Request;
 use crate::{Record, RecordKind};
 
 impl Reads {
@@ -157,7 +157,6 @@ impl Reads {
                 table: Arc::new(name.clone()),
                 topic: topics.of_table(&name.0, &name.1),
                 sink_id: self.sink_id,
-                column_rules: ColumnRules::of(&self.config, self.folds_case),
                 purpose: self.purpose,
             });
         }

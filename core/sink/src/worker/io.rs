@@ -13,6 +13,7 @@ use kingbus_cdc::event::Event;
 use kingbus_log::state::catalog::Catalog;
 use kingbus_log::state::cdc::{CdcChange, Checkpoint, Sink, SinkChange, SinkUpdate};
 use kingbus_log::state::delivery::{Delivery, DeliveryChange};
+use kingbus_schema::filter::TableRules;
 use kingbus_schema::{Selection, SourceTraits};
 
 use crate::comparison::{Request, Swept};
@@ -72,8 +73,8 @@ pub enum Output {
     Send(Batch),
     /// Start a comparison, with every record that the topic has committed so far.
     LoadTopic(Request),
-    /// Find its next leftovers, whose deletes have this SCN.
-    Sweep(Scn),
+    /// Find its next leftovers, whose deletes have this SCN and must respect these rules.
+    Sweep(Scn, Option<TableRules>),
     /// Give up any of these calls, end the stream, and answer once nothing more can be sent.
     Close,
     /// Pass these jobs to the stream. They may be dropped.

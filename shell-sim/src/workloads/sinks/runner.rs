@@ -140,7 +140,7 @@ impl Sinks {
             }
             Output::Fence => self.fence(env, node),
             Output::LoadTopic(request) => self.load_topic(env, node, request),
-            Output::Sweep(scn) => self.sweep(env, node, scn),
+            Output::Sweep(scn, rules) => self.sweep(env, node, scn, rules),
             Output::Send(mut batch) => {
                 let filtered = self.filter(env, node, &mut batch);
                 let runner = self.runner(node);

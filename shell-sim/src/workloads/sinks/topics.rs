@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 
 use kingbus_binlog::scn::Scn;
+use kingbus_schema::filter::TableRules;
 use kingbus_sink::Batch;
 use kingbus_sink::comparison::{
     Comparison, Filtered, JsonCodec, Request, Stamp, Swept, TopicRecord,
@@ -81,7 +82,13 @@ impl Sinks {
         Some(filtered.expect("all rows have keys"))
     }
 
-    pub(super) fn sweep(&mut self, env: &mut Env<'_>, node: usize, scn: Scn) {
+    pub(super) fn sweep(
+        &mut self,
+        env: &mut Env<'_>,
+        node: usize,
+        scn: Scn,
+        rules: Option<TableRules>,
+    ) {
         let call = self.start_call(env, node, Input::Swept(Err("timed out".to_owned())));
         let ReadBack {
             comparison,
@@ -90,7 +97,7 @@ impl Sinks {
         let swept = if comparison.has_leftovers() && !unswept.is_empty() {
             let page = Vec::from_iter(unswept.drain(..PAGE_RECORDS.min(unswept.len())));
             comparison
-                .sweep(&page, &JsonCodec, Stamp { scn, unix_us: 0 })
+                .sweep(&page, &JsonCodec, Stamp { scn, unix_us: 0 }, rules)
                 .map(Swept::Leftovers)
         } else {
             comparison.finish().map(Swept::Done)

@@ -1,6 +1,7 @@
 //! Passes a batch through the Avro encoder and the comparison, if the sink has them, on its way to Kafka.
 
 use kingbus_binlog::scn::Scn;
+use kingbus_schema::filter::TableRules;
 use kingbus_sink::Batch;
 use kingbus_sink::comparison::{Request, Swept};
 use kingbus_sink::worker::Input;
@@ -59,9 +60,11 @@ impl KafkaDestination {
         Input::TopicLoaded(Ok(()))
     }
 
-    pub(super) async fn sweep(&mut self, scn: Scn) -> Input {
+    pub(super) async fn sweep(&mut self, scn: Scn, rules: Option<TableRules>) -> Input {
         let read_back = self.read_back.as_ref().expect("the topic was loaded");
-        let swept = read_back.sweep(&self.client, self.avro.as_ref(), scn).await;
+        let swept = read_back
+            .sweep(&self.client, self.avro.as_ref(), scn, rules)
+            .await;
         if !matches!(swept, Ok(Swept::Leftovers(_))) {
             self.end_comparison().await;
         }

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use kingbus_avro::Decoder;
 use kingbus_binlog::scn::Scn;
 use kingbus_platform::os;
+use kingbus_schema::filter::TableRules;
 use kingbus_sink::Record;
 use kingbus_sink::comparison::{
     self, Comparison, Filtered, Request, Scratch, Stamp, Swept, TopicRecord,
@@ -121,6 +122,7 @@ impl ReadBack {
         kafka: &Kafka,
         avro: Option<&AvroEncoder>,
         scn: Scn,
+        rules: Option<TableRules>,
     ) -> Result<Swept, String> {
         if let Some(reason) = &self.failure {
             return Err(reason.clone());
@@ -132,7 +134,7 @@ impl ReadBack {
             let sweep = move |state: &mut State| {
                 state
                     .comparison
-                    .sweep(&page, &state.decoder, Stamp { scn, unix_us })
+                    .sweep(&page, &state.decoder, Stamp { scn, unix_us }, rules)
             };
             let leftovers = self.work(sweep).await?;
             if !leftovers.is_empty() {

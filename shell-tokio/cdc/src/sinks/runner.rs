@@ -176,11 +176,12 @@ impl Runner {
                         .await
                 }));
             }
-            Output::Sweep(scn) => {
+            Output::Sweep(scn, rules) => {
                 let (destination, _) = self.start_call();
                 self.calling = Some(Box::pin(async move {
                     let mut destination = destination.lock().await;
-                    destination.kafka().expect("a Kafka sink").sweep(scn).await
+                    let kafka = destination.kafka().expect("a Kafka sink");
+                    kafka.sweep(scn, rules).await
                 }));
             }
             Output::Close => {

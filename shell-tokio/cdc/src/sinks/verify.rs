@@ -80,8 +80,12 @@ async fn compare(
         }
     }
     drop(events);
+    let rules = verification.column_rules();
     loop {
-        if let Swept::Done(differences) = read_back.sweep(&kafka, avro.as_ref(), newest).await? {
+        let swept = read_back
+            .sweep(&kafka, avro.as_ref(), newest, rules)
+            .await?;
+        if let Swept::Done(differences) = swept {
             let doubt = verification.doubt().map(str::to_owned);
             return Ok((differences, doubt.or_else(|| read_back.doubt())));
         }
