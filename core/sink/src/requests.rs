@@ -248,7 +248,8 @@ fn for_marks(
     if update.delivery.is_empty() && !selection.is_all() {
         return Err(Refusal::new(
             ErrorCode::NotFound,
-            "No stale table matches. Check the spelling and case against `kingbus sink show`.",
+            "No stale table matches. Check the spelling and case against `kingbus sink show`. To repair a \
+             live table, name only that one, without wildcards.",
         ));
     }
     Ok(update)

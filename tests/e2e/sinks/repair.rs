@@ -192,9 +192,23 @@ fn delete_does_not_repeat_a_value_that_has_been_hidden_since() {
     assert_eq!(count_records(&topic), [50, 0, 0]);
     Broker::shared().delete_topic(&topic);
     wait_state(&stage, &hiding, "stale because its topic");
-    run(&stage, &format!("sink repair {hiding}"));
+    run(&stage, &format!("sink repair {hiding} --tables d.orders"));
     wait_state(&stage, &hiding, "live");
     assert_eq!(count_records(&topic), [20, 0, 0]);
+
+    for (masks, warns) in [
+        ("d.orders.state=x,d.users.name*", false),
+        ("d.users.name*", true),
+    ] {
+        let (text, _) = stage
+            .node()
+            .command(&["sink", "set", &hiding, "--mask-columns", masks], None);
+        assert_eq!(
+            text.contains("no longer has d.orders.state."),
+            warns,
+            "{text}"
+        );
+    }
 }
 
 #[test]

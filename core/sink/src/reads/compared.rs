@@ -122,8 +122,11 @@ impl Reads {
             });
         };
         let text = format!(
-            "cannot delete {undeletable} old row(s) of {tables}, because {reason}. Delete the topic, clear \
-             the table at its consumers and repair it again, or acknowledge the table"
+            "could not delete {undeletable} old row(s) of {tables} in its last repair, because {reason}. \
+             Delete the topic if nothing else writes to it, clear the table at its consumers, and run \
+             `kingbus sink repair {}` with --tables and that table. `kingbus sink ack` keeps the rows \
+             instead, and `kingbus sink verify` continues to report them",
+            self.config.name
         );
         self.report(tables.clone(), text);
         self.store(DeliveryChange::EndRead {

@@ -170,9 +170,16 @@ impl SinkCommand {
                 if is_unset(&body) {
                     bail!("Nothing to change. Give an option.");
                 }
+                let details = || sink.details().and_then(|details| Ok(details.parse()?));
+                let before = details();
                 sink.change(endpoints::CHANGE_SINK.body(&body), "Changed")?;
                 // The change has succeeded, even if its consequences cannot be shown.
-                if let Ok(details) = sink.details().and_then(|details| Ok(details.parse()?)) {
+                if let Ok(before) = before {
+                    for text in text::dropped_rules(&before.settings, &body) {
+                        warn(&text);
+                    }
+                }
+                if let Ok(details) = details() {
                     consequences(&body, details)
                         .iter()
                         .for_each(|text| warn(text));

@@ -153,6 +153,35 @@ pub(super) fn consequences(changed: &SinkSettings, details: SinkDetails) -> Vec<
     warnings
 }
 
+/// Names the column patterns that a new list leaves out, since the operator may have meant to add to it.
+pub(super) fn dropped_rules(old: &SinkSettings, changed: &SinkSettings) -> Vec<String> {
+    fn patterns(list: &str) -> Vec<&str> {
+        let patterns = list.split(',').filter_map(|rule| rule.split('=').next());
+        patterns
+            .map(str::trim)
+            .filter(|one| !one.is_empty())
+            .collect()
+    }
+    let lists = [
+        ("exclude", &old.exclude_columns, &changed.exclude_columns),
+        ("include", &old.include_columns, &changed.include_columns),
+        ("mask", &old.mask_columns, &changed.mask_columns),
+    ];
+    let warnings = lists.into_iter().filter_map(|(option, old, new)| {
+        let kept = patterns(new.as_deref()?);
+        let mut dropped = patterns(old.as_deref()?);
+        dropped.retain(|pattern| !kept.contains(pattern));
+        (!dropped.is_empty()).then(|| {
+            format!(
+                "--{option}-columns replaces the whole list, so it no longer has {}. Hidden values may \
+                 now be delivered. To add a pattern, repeat the others.",
+                dropped.join(",")
+            )
+        })
+    });
+    warnings.collect()
+}
+
 /// Summarizes the tables that are not live.
 fn summarize(tables: &[SinkTable], is_tracked: bool) -> &'static str {
     let has = |state| tables.iter().any(|table| table.state == state);

@@ -53,19 +53,18 @@ impl VerifyArgs {
             .iter()
             .find(|table| table.result == VerifyResult::Different)
         {
+            let table = printable(&first.table).replace('\'', r"'\''");
+            let repair = format!("`kingbus sink repair {name} --tables '{table}'`");
             if let Some(reason) = &first.differences.undeletable_reason {
                 bail!(
                     "{different} table(s) differ from their topics. A repair cannot delete some rows of {}, \
-                     because {}. Delete its topic, clear the table at its consumers, and then repair it.",
+                     because {}. Delete its topic if nothing else writes to it, clear the table at its \
+                     consumers, and run {repair}.",
                     printable(&first.table),
                     printable(reason)
                 );
             }
-            bail!(
-                "{different} table(s) differ from their topics. To repair one, run `kingbus sink repair \
-                 {name} --tables '{}'`.",
-                printable(&first.table).replace('\'', r"'\''")
-            );
+            bail!("{different} table(s) differ from their topics. To repair one, run {repair}.");
         }
         require_checked(unchecked)
     }
@@ -84,7 +83,10 @@ pub(super) fn dry_run(sink: &Named, patterns: Option<&str>) -> Result<()> {
     tables.retain(|table| is_single || table.state == TableState::Stale);
     let names = select(tables, patterns)?;
     if names.is_empty() {
-        return message(&format!("Sink '{}' has nothing to repair.", sink.name));
+        return message(&format!(
+            "No stale table is selected. To compare the live ones, run `kingbus sink verify {}`.",
+            sink.name
+        ));
     }
     if !compares(&settings) {
         return message(&format!(
