@@ -13,18 +13,23 @@
 //! no index, no elections and no retention for later readers. Records that arrive together are
 //! processed as a batch. Like a node, each member is a separate process, and its threads use the
 //! same time slice as a node's.
+//!
+//! As a semi-sync replica, it has no reader. It stores as many bytes as each commit group has, and
+//! then acknowledges the group.
 
+use std::collections::VecDeque;
 use std::env::current_exe;
 use std::fs::{File, OpenOptions};
-use std::io::{Read, Write};
+use std::io::{BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::process::Command;
-use std::sync::mpsc::{Receiver, channel};
+use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::thread;
 
+use kingbus_binlog::event::{HEADER_LEN, Header, kind};
 use kingbus_binlog::gtid::{Gtid, Tsid, Uuid};
 use kingbus_harness::dump::Dump;
 use kingbus_harness::process::Process;
@@ -48,19 +53,14 @@ type Record = [u8; RECORD_BYTES];
 /// Starts the three members as separate processes, replicating from a source after the GTIDs
 /// `executed`.
 pub(crate) fn start(source: u16, executed: &str, directory: &Path) -> Reader {
-    let place = |name: &str, arguments: &[&str]| {
-        let mut command = Command::new(current_exe().expect("this program is somewhere"));
-        command.arg("--plain").arg(directory.join(name));
-        command.args(arguments);
-        Process::start(name, command, &directory.join(format!("{name}.log")))
-    };
     let [first, second] = [ports::free(), ports::free()].map(|port| port.to_string());
-    let followers = [("plain-1", &first), ("plain-2", &second)];
-    let mut places = Vec::from(followers.map(|(name, port)| place(name, &[port])));
-    // Each follower accepts a reader connection, but only one is used.
-    let [mut stream, _] = [&first, &second].map(|port| connect(port));
-    let source = source.to_string();
-    places.push(place("plain-0", &[&source, executed, &first, &second]));
+    let mut places = vec![
+        spawn(directory, "plain-1", &["serve", &first]),
+        spawn(directory, "plain-2", &["store", &second]),
+    ];
+    let mut stream = connect(&first);
+    let arguments = ["relay", &source.to_string(), executed, &first, &second];
+    places.push(spawn(directory, "plain-0", &arguments));
     records(&mut stream);
     Reader {
         stream,
@@ -68,19 +68,68 @@ pub(crate) fn start(source: u16, executed: &str, directory: &Path) -> Reader {
     }
 }
 
-/// Runs one of the three members until it is killed. The arguments are `FILE PORT` for a follower,
-/// and `FILE SOURCE EXECUTED FIRST SECOND` for the leader, with the ports of the source and both
-/// followers.
+/// Starts them as a semi-sync replica. `link` returns the port through which the leader reaches a
+/// follower's.
+pub(crate) fn start_semi_sync(
+    source: u16,
+    executed: &str,
+    directory: &Path,
+    mut link: impl FnMut(u16) -> u16,
+) -> Vec<Process> {
+    let mut members = Vec::new();
+    let [first, second] = ["plain-1", "plain-2"].map(|name| {
+        let port = ports::free();
+        members.push(spawn(directory, name, &["store", &port.to_string()]));
+        // It listens before it creates its file. A proxy would hide a refused connection.
+        wait::until("a follower listens", || {
+            directory.join(name).metadata().ok()
+        });
+        link(port).to_string()
+    });
+    let arguments = [
+        "acknowledge",
+        &source.to_string(),
+        executed,
+        &first,
+        &second,
+    ];
+    members.push(spawn(directory, "plain-0", &arguments));
+    members
+}
+
+fn spawn(directory: &Path, name: &str, arguments: &[&str]) -> Process {
+    let mut command = Command::new(current_exe().expect("this program is somewhere"));
+    command.arg("--plain").arg(directory.join(name));
+    command.args(arguments);
+    Process::start(name, command, &directory.join(format!("{name}.log")))
+}
+
+/// Runs one of the three members until it is killed.
 pub(crate) fn place(arguments: &[String]) {
     os::set_short_time_slice();
-    match arguments {
-        [file, port] => follow(open(Path::new(file)), port),
-        [file, source, executed, first, second] => {
+    let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
+    match arguments[..] {
+        [file, role, port] => {
+            let listener = TcpListener::bind(address(port)).expect("a free port");
             let file = open(Path::new(file));
-            let dump = Dump::start(source.parse().expect("a port"), SERVER_ID, executed);
-            lead(dump, file, [first, second].map(|port| connect(port)));
+            if role == "serve" {
+                serve(file, &listener);
+            } else {
+                store(file, accept(&listener));
+            }
         }
-        other => panic!("{other:?} is no place"),
+        [file, role, source, executed, first, second] => {
+            let file = open(Path::new(file));
+            let source = source.parse().expect("a port");
+            if role == "relay" {
+                let dump = Dump::start(source, SERVER_ID, executed);
+                relay(dump, file, [first, second].map(connect));
+            } else {
+                let dump = Dump::semi_sync_socket(source, SERVER_ID, executed);
+                acknowledge(dump, file, [first, second].map(connect));
+            }
+        }
+        _ => panic!("invalid arguments: {arguments:?}"),
     }
 }
 
@@ -134,75 +183,148 @@ pub(crate) fn send_backlog(path: &Path) {
     });
 }
 
-struct Leader {
-    state: Mutex<State>,
-    /// The connection to the follower that has the reader.
-    first: Mutex<TcpStream>,
-}
-
-#[derive(Default)]
-struct State {
-    /// Number of durable records on each of the three members.
+/// Counts the durable records of the three members.
+struct Quorum<F> {
     durable: [u64; 3],
     /// Number of records that are durable on at least two members.
     committed: u64,
+    on_commit: F,
 }
 
-impl Leader {
-    /// Records that `count` records are durable on one member.
-    fn durable(&self, place: usize, count: u64) {
-        let mut state = self.state.lock().expect("nobody fails");
-        state.durable[place] = count;
-        let mut sorted = state.durable;
+impl<F: FnMut(u64)> Quorum<F> {
+    fn record(&mut self, member: usize, count: u64) {
+        self.durable[member] = count;
+        let mut sorted = self.durable;
         sorted.sort_unstable();
-        if sorted[1] > state.committed {
-            state.committed = sorted[1];
-            send(&self.first, &news(state.committed));
+        if sorted[1] > self.committed {
+            self.committed = sorted[1];
+            (self.on_commit)(self.committed);
         }
     }
 }
 
-fn lead(mut dump: Dump, file: File, [first, mut second]: [TcpStream; 2]) {
-    let (to_disk, queue) = channel();
-    let answers_of = [clone(&first), clone(&second)];
-    let leader = Arc::new(Leader {
-        state: Mutex::default(),
-        first: Mutex::new(first),
-    });
-    for (place, stream) in (1..).zip(answers_of) {
-        let leader = Arc::clone(&leader);
-        thread::spawn(move || answers(&leader, place, stream));
+/// Starts the leader's threads, and returns the queue of its disk.
+fn lead(
+    file: File,
+    followers: [&TcpStream; 2],
+    on_commit: impl FnMut(u64) + Send + 'static,
+) -> Sender<Vec<Record>> {
+    let quorum = Arc::new(Mutex::new(Quorum {
+        durable: [0; 3],
+        committed: 0,
+        on_commit,
+    }));
+    let record = move |member, count| quorum.lock().expect("no panic").record(member, count);
+    for (member, mut stream) in (1..).zip(followers.map(clone)) {
+        let record = record.clone();
+        thread::spawn(move || {
+            let mut answer = [0; 8];
+            while stream.read_exact(&mut answer).is_ok() {
+                record(member, u64::from_le_bytes(answer));
+            }
+        });
     }
-    let of_disk = Arc::clone(&leader);
-    thread::spawn(move || disk(&file, &queue, |durable| of_disk.durable(0, durable)));
+    let (to_disk, queue) = channel();
+    thread::spawn(move || disk(&file, &queue, |count| record(0, count)));
+    to_disk
+}
+
+/// Replicates each transaction, and announces commits to the first follower, which has the reader.
+fn relay(mut dump: Dump, file: File, [first, mut second]: [TcpStream; 2]) {
+    let to_first = Arc::new(Mutex::new(clone(&first)));
+    let to_disk = lead(file, [&first, &second], {
+        let to_first = Arc::clone(&to_first);
+        move |count| send(&to_first, &news(count))
+    });
     loop {
         let record = record(dump.read_gtid());
-        send(&leader.first, &record);
+        send(&to_first, &record);
         second.write_all(&record).expect("a write");
-        to_disk.send(record).expect("a disk");
+        to_disk.send(vec![record]).expect("a disk");
     }
 }
 
-fn answers(leader: &Leader, place: usize, mut stream: TcpStream) {
-    let mut answer = [0; 8];
-    while stream.read_exact(&mut answer).is_ok() {
-        leader.durable(place, u64::from_le_bytes(answer));
+/// Replicates each commit group, and acknowledges it to the source once it is committed.
+fn acknowledge(mut source: TcpStream, file: File, mut followers: [TcpStream; 2]) {
+    let mut dump = BufReader::with_capacity(256 << 10, clone(&source));
+    let (to_pending, queued) = channel::<(u64, Vec<u8>)>();
+    let mut pending = VecDeque::new();
+    let to_disk = lead(file, followers.each_ref(), move |committed| {
+        pending.extend(queued.try_iter());
+        while let Some((_, ack)) = pending.pop_front_if(|(count, _)| *count <= committed) {
+            source.write_all(&ack).expect("a write");
+        }
+    });
+    let mut binlog_file = Vec::new();
+    let mut count = 0;
+    loop {
+        let (bytes, ack) = read_group(&mut dump, &mut binlog_file);
+        let records = vec![[1; RECORD_BYTES]; bytes.div_ceil(RECORD_BYTES)];
+        count += records.len() as u64;
+        to_pending.send((count, ack)).expect("a quorum");
+        for follower in &mut followers {
+            follower.write_all(records.as_flattened()).expect("a write");
+        }
+        to_disk.send(records).expect("a disk");
+    }
+}
+
+/// Reads up to the next event that the source waits for. Returns the size of the events, and the
+/// packet that acknowledges them.
+fn read_group(dump: &mut impl Read, binlog_file: &mut Vec<u8>) -> (usize, Vec<u8>) {
+    const SEMI_SYNC_MAGIC: u8 = 0xef;
+    let mut packet = Vec::new();
+    let mut bytes = 0;
+    loop {
+        let mut header = [0; 4];
+        dump.read_exact(&mut header).expect("a packet");
+        packet.resize(u32::from_le_bytes(header) as usize & 0xff_ffff, 0);
+        dump.read_exact(&mut packet).expect("a packet");
+        let [0, SEMI_SYNC_MAGIC, is_awaited, event @ ..] = &packet[..] else {
+            panic!("the dump ended: {}", String::from_utf8_lossy(&packet));
+        };
+        bytes += event.len();
+        let header = Header::parse(event).expect("an event");
+        if header.kind == kind::ROTATE {
+            // The name lies between the position and the checksum.
+            *binlog_file = event[HEADER_LEN + 8..event.len() - 4].to_vec();
+        }
+        if *is_awaited != 0 {
+            let position = u64::from(header.next_position).to_le_bytes();
+            let ack = [&[SEMI_SYNC_MAGIC][..], &position, binlog_file].concat();
+            return (
+                bytes,
+                [&(ack.len() as u32).to_le_bytes()[..], &ack].concat(),
+            );
+        }
+    }
+}
+
+/// Starts a follower's disk thread, which answers the leader, and returns its queue.
+fn follow(file: File, mut leader: TcpStream) -> Sender<Vec<Record>> {
+    let (to_disk, queue) = channel();
+    thread::spawn(move || {
+        disk(&file, &queue, |durable| {
+            leader.write_all(&durable.to_le_bytes()).expect("a write");
+        });
+    });
+    to_disk
+}
+
+/// Runs a follower without a reader.
+fn store(file: File, mut leader: TcpStream) {
+    let to_disk = follow(file, clone(&leader));
+    loop {
+        to_disk.send(records(&mut leader)).expect("a disk");
     }
 }
 
 /// Receives records from the leader, and forwards them once they are committed. An initial record
 /// tells the reader that everything is ready.
-fn follow(file: File, port: &str) {
-    let listener = TcpListener::bind(address(port)).expect("a free port");
-    let [mut reader, mut leader] = [accept(&listener), accept(&listener)];
+fn serve(file: File, listener: &TcpListener) {
+    let [mut reader, mut leader] = [accept(listener), accept(listener)];
     reader.write_all(&[0; RECORD_BYTES]).expect("a write");
-    let mut answer = clone(&leader);
-    let (to_disk, queue) = channel();
-    thread::spawn(move || {
-        disk(&file, &queue, |durable| {
-            answer.write_all(&durable.to_le_bytes()).expect("a write");
-        });
-    });
+    let to_disk = follow(file, clone(&leader));
     let (mut held, mut given) = (Vec::new(), 0);
     loop {
         let mut out = Vec::new();
@@ -215,7 +337,7 @@ fn follow(file: File, port: &str) {
                         .for_each(|record: Record| out.extend_from_slice(&record));
                 }
                 None => {
-                    to_disk.send(record).expect("a disk");
+                    to_disk.send(vec![record]).expect("a disk");
                     held.push(record);
                 }
             }
@@ -225,16 +347,15 @@ fn follow(file: File, port: &str) {
 }
 
 /// Writes the queued records, and reports how many are durable.
-fn disk(file: &File, queue: &Receiver<Record>, mut durable: impl FnMut(u64)) {
+fn disk(file: &File, queue: &Receiver<Vec<Record>>, mut durable: impl FnMut(u64)) {
     let mut count = 0;
-    while let Ok(record) = queue.recv() {
-        let mut bytes = record.to_vec();
-        let more = queue.try_iter().flatten();
-        bytes.extend(more);
+    while let Ok(mut records) = queue.recv() {
+        records.extend(queue.try_iter().flatten());
         let at = count as usize * RECORD_BYTES % (FILE_BYTES / 2);
-        file.write_all_at(&bytes, at as u64).expect("a write");
+        file.write_all_at(records.as_flattened(), at as u64)
+            .expect("a write");
         file.sync_data().expect("fdatasync");
-        count += (bytes.len() / RECORD_BYTES) as u64;
+        count += records.len() as u64;
         durable(count);
     }
 }
@@ -243,7 +364,11 @@ fn open(path: &Path) -> File {
     let mut options = OpenOptions::new();
     let file = options.write(true).create(true).truncate(true).open(path);
     let file = file.expect("a file");
-    file.write_all_at(&vec![0; FILE_BYTES], 0).expect("a write");
+    // One long write would leave large folios in the page cache, which make short writes expensive.
+    let zeros = [0; 16 << 10];
+    for at in (0..FILE_BYTES).step_by(zeros.len()) {
+        file.write_all_at(&zeros, at as u64).expect("a write");
+    }
     file.sync_all().expect("a sync");
     file
 }

@@ -2,6 +2,7 @@
 
 #![allow(clippy::print_stdout, reason = "figures are printed on the terminal")]
 
+mod application;
 mod archive;
 mod awake;
 mod backup;
@@ -70,6 +71,7 @@ struct Arguments {
     /// archive-restore), scrub (or scrub-writes, scrub-small, scrub-large), failover, succession,
     /// cdc (or cdc-snapshot, cdc-tables, cdc-sink, cdc-repair, cdc-undo, cdc-apply, cdc-history,
     /// cdc-schema),
+    /// application (or application-local, application-distant),
     /// switchover, backup, compare, streams (or streams-many, streams-backlogs, streams-threads),
     /// simulator or hour, which runs only when it is named;
     /// with --against turn, or of it turn-latency, turn-drain, turn-fanout (each -small or -large), and
@@ -101,7 +103,7 @@ struct Arguments {
 }
 
 /// The benchmark parts, in execution order.
-const PARTS: [&str; 49] = [
+const PARTS: [&str; 51] = [
     "limits",
     "small",
     "large",
@@ -117,6 +119,8 @@ const PARTS: [&str; 49] = [
     "turn-latency-tls",
     "watched",
     "commits",
+    "application-local",
+    "application-distant",
     "huge",
     "tib",
     "changes",
@@ -279,6 +283,8 @@ fn run(part: &str, arguments: &Arguments, figures: &mut Results) {
         "turn-latency-tls" => encryption::encryption(arguments, figures),
         "watched" => monitoring::watched(arguments, figures),
         "commits" => commits::commits(arguments, figures),
+        "application-local" => application::local(arguments, figures),
+        "application-distant" => application::distant(arguments, figures),
         "huge" => memory::memory(arguments, figures),
         "tib" => tib::tib(arguments, figures),
         "changes" => changes::changes(arguments, figures),

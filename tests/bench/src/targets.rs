@@ -39,6 +39,7 @@ pub(crate) fn targets(figures: &Results) -> Vec<Target> {
     all.drains();
     all.readers();
     all.latencies();
+    all.application();
     all.times();
     all.changes();
     all.cdc();
@@ -255,6 +256,23 @@ impl Measured<'_> {
         self.at_most("latency added by TLS at 200/s, ms", more, Some(0.1));
         let ratio = self.ratio("semi_sync_kingbus_p50_ms", "semi_sync_mysql_p50_ms");
         self.at_most("semi-sync commit / MySQL replica's", ratio, Some(1.0));
+    }
+
+    fn application(&mut self) {
+        for (threads, other, wanted) in [
+            (16, "default_replica", 0.85),
+            (128, "default_replica", 0.95),
+            (16, "group", 1.5),
+            (128, "group", 1.5),
+        ] {
+            let rate = |setup| format!("sysbench_local_{setup}_{threads}_tps");
+            let name = format!("sysbench, {threads} threads / {}", label(other));
+            self.at_least(
+                &name,
+                self.ratio(&rate("nodes"), &rate(other)),
+                Some(wanted),
+            );
+        }
     }
 
     fn times(&mut self) {

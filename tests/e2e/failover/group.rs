@@ -3,17 +3,17 @@
 use std::fs;
 
 use kingbus_harness::check::wait_same_executed;
+use kingbus_harness::group::{self, join};
 use kingbus_harness::kingbus::Cluster;
 use kingbus_harness::matrix::Versions;
 use kingbus_harness::mysqld::{REPL, Server, Version};
 use kingbus_harness::replica_set::{Clients, ReplicaSet};
 use kingbus_harness::scratch::Scratch;
-use kingbus_harness::{ports, wait};
+use kingbus_harness::wait;
 
 use super::{assert_contains, wait_writer, write};
 
 const VERSIONS: Versions = Versions::all(Version::V8_4).source_min(Version::V8_0);
-const GROUP: &str = "aaaaaaaa-bbbb-cccc-dddd-eeeeeeeeeeee";
 
 #[test]
 fn slow_group_is_followed_and_never_reconfigured() {
@@ -23,7 +23,7 @@ fn slow_group_is_followed_and_never_reconfigured() {
 
     // A secondary is the source, and there are no candidates.
     set.servers[1].run(&["STOP GROUP_REPLICATION"]);
-    set.wait_alert("source-left-group", GROUP);
+    set.wait_alert("source-left-group", group::NAME);
     join(&set.servers[1]);
     set.wait_cleared(&["source-left-group"]);
 
@@ -94,33 +94,14 @@ fn slow_group_is_followed_and_never_reconfigured() {
 
 fn start_group() -> ReplicaSet {
     let scratch = Scratch::new("group");
-    let addresses = [(); 3].map(|()| format!("127.0.0.1:{}", ports::free()));
-    let start = |(at, address): (usize, &String)| {
-        let name = format!("member{at}");
-        let log = scratch.directory(&name).join("general.log");
-        let flags = [
-            "--plugin-load-add=group_replication.so",
-            "--performance-schema=ON",
-            "--report-host=127.0.0.1",
-            "--general-log=ON",
-            &format!("--general-log-file={}", log.display()),
-            "--group-replication-start-on-boot=OFF",
-            &format!("--group-replication-group-name={GROUP}"),
-            &format!("--group-replication-local-address={address}"),
-            &format!("--group-replication-group-seeds={}", addresses.join(",")),
-            "--group-replication-ip-allowlist=127.0.0.1/32",
-            "--group-replication-recovery-get-public-key=ON",
-            "--loose-group-replication-communication-stack=XCOM",
-        ];
-        VERSIONS.start_candidate(&scratch, &name, &flags)
-    };
-    let servers: Vec<Server> = addresses.iter().enumerate().map(start).collect();
-    servers[0].run(&["SET GLOBAL group_replication_bootstrap_group = ON"]);
-    join(&servers[0]);
-    servers[0].run(&["SET GLOBAL group_replication_bootstrap_group = OFF"]);
+    let servers = group::start(|name, flags| {
+        let log = scratch.directory(name).join("general.log");
+        let log = format!("--general-log-file={}", log.display());
+        let flags = [flags, &["--general-log=ON", &log]].concat();
+        VERSIONS.start_candidate(&scratch, name, &flags)
+    });
     Clients::prepare(&servers[0]);
     for member in &servers[1..] {
-        join(member);
         wait_same_executed(&servers[0], member);
     }
     ReplicaSet {
@@ -129,19 +110,6 @@ fn start_group() -> ReplicaSet {
         proxies: Vec::new(),
         scratch,
     }
-}
-
-fn join(member: &Server) {
-    member.run(&[&format!(
-        "START GROUP_REPLICATION USER = '{REPL}', PASSWORD = '{REPL}'"
-    )]);
-    let state = "SELECT MEMBER_STATE FROM performance_schema.replication_group_members \
-                 WHERE MEMBER_ID = @@server_uuid";
-    wait::until("the member is online", || {
-        member
-            .row::<String>(state)
-            .filter(|state| state == "ONLINE")
-    });
 }
 
 fn wait_elected(set: &ReplicaSet) -> usize {

@@ -90,7 +90,23 @@ impl Dump {
 
     /// Like [`start`](Self::start), as a semi-sync replica that never acknowledges.
     pub fn start_mute(port: u16, server_id: u32, executed: &str) -> Dump {
-        let mut dump = Dump::idle(port);
+        Dump::semi_sync(connect(port), server_id, executed)
+    }
+
+    /// Requests a semi-sync dump, and returns its socket for the caller to read and acknowledge.
+    pub fn semi_sync_socket(port: u16, server_id: u32, executed: &str) -> TcpStream {
+        let socket = connect(port);
+        Dump::semi_sync(
+            socket.try_clone().expect("another handle"),
+            server_id,
+            executed,
+        );
+        socket
+    }
+
+    fn semi_sync(socket: TcpStream, server_id: u32, executed: &str) -> Dump {
+        let mut dump = Dump::of(socket);
+        dump.log_in(Transport::Plain);
         dump.introduce(server_id);
         dump.execute("SET @rpl_semi_sync_replica = 1");
         dump.request(server_id, executed);

@@ -23,6 +23,7 @@ pub mod dump;
 pub mod eavesdrop;
 mod encrypted;
 pub mod failover;
+pub mod group;
 pub mod http;
 #[cfg(feature = "kafka")]
 pub mod kafka;
