@@ -178,7 +178,7 @@ impl Intake {
     pub(crate) fn swept(
         &mut self,
         result: Result<Swept, String>,
-        stored: &Delivery,
+        stored: &Assignment,
         outbox: &mut Outbox,
     ) {
         let leftovers = match result {

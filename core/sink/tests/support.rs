@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kingbus_api::refusal::Refusal;
+use kingbus_api::sink_tables::TopicDifferences;
 use kingbus_api::stream_position::{Progress, StreamPosition};
 use kingbus_base::sealed::Sealed;
 use kingbus_base::types::{Index, NodeId};
@@ -12,6 +13,7 @@ use kingbus_binlog::scn::Scn;
 use kingbus_cdc::event::{Change, ChangeKind, Event};
 use kingbus_log::state::catalog::Catalog;
 use kingbus_log::state::cdc::{CdcChange, Checkpoint, SinkDefinition};
+use kingbus_sink::comparison::Swept;
 use kingbus_sink::worker::{Assignment, FenceError, Input, Output, Proposal, TICK_MS};
 use kingbus_sink::{Config, Failure, Record, Worker};
 use serde_json::Value;
@@ -37,6 +39,8 @@ pub(crate) struct Node {
     pub transactions: Vec<String>,
     pub position_record: Option<Bytes>,
     pub fence_error: Option<FenceError>,
+    /// What a comparison finds. Without it, topics cannot be read.
+    pub differences: Option<TopicDifferences>,
     pub now_ms: u64,
 }
 
@@ -98,6 +102,7 @@ impl Node {
             transactions: Vec::new(),
             position_record: None,
             fence_error: None,
+            differences: None,
             now_ms: 0,
         }
     }
@@ -148,8 +153,12 @@ impl Node {
                     Some(error) => Err(error.clone()),
                     None => Ok(self.position_record.clone()),
                 }),
+                Output::LoadTopic(_) if self.differences.is_some() => Input::TopicLoaded(Ok(())),
                 Output::LoadTopic(_) => Input::TopicLoaded(Err("it cannot be read".to_owned())),
-                Output::Sweep(..) => unreachable!("no topic was loaded"),
+                Output::Sweep(..) => {
+                    let differences = self.differences.clone().expect("a topic was loaded");
+                    Input::Swept(Ok(Swept::Done(differences)))
+                }
                 Output::Close => Input::Closed,
                 Output::Reread(jobs) => {
                     self.rereads.extend(jobs.into_iter().map(|job| job.tables));

@@ -1,7 +1,7 @@
 //! Tests what a worker stores about tables, and how it gets past records that it cannot deliver.
 
 use kingbus_api::refusal::Refusal;
-use kingbus_api::sink_tables::{StaleReason, TableSet};
+use kingbus_api::sink_tables::{StaleReason, TableSet, TopicDifferences};
 use kingbus_api::stream_position::{Job, Progress, StreamPosition};
 use kingbus_base::version::Version;
 use kingbus_binlog::scn::Scn;
@@ -279,6 +279,46 @@ fn kafka_group_repair_leaves_a_dropped_table_stale_and_each_read_has_new_ids() {
     assert_eq!(stale(&node), ["d.gone dropped"]);
     assert_ne!(node.delivered[0].key, node.delivered[3].key);
     assert_ne!(node.delivered[1].id, node.delivered[4].id);
+}
+
+#[test]
+fn undeletable_rows_are_blamed_on_their_cause_even_before_its_mark_is_stored() {
+    let mut node = Node::new(json!({ "kafka": "broker", "repair": "compare" }));
+    node.differences = Some(TopicDifferences {
+        leftover: 1,
+        undeletable: 1,
+        undeletable_reason: Some("they cannot be decoded".to_owned()),
+        ..TopicDifferences::default()
+    });
+    let table = ("d".to_owned(), "t".to_owned());
+    let mark = |scn, reason| Event::Stale {
+        scn: Scn(scn),
+        tables: TableSet::Table(table.clone()),
+        reason,
+    };
+    let read = |scn| Event::Boundary {
+        scn: Scn(scn),
+        progress: None,
+        milestones: vec![
+            Milestone::TableStarted {
+                table: table.clone(),
+                has_key: true,
+            },
+            Milestone::TableEnded(table.clone()),
+        ],
+    };
+    let blamed = |node: &Node| {
+        let stale = node.log.stored().delivery.stale;
+        Vec::from_iter(stale.marks().map(|(_, mark)| (mark.reason, mark.scn.0)))
+    };
+    node.feed(vec![mark(1, StaleReason::Renamed), boundary(1), read(2)]);
+    assert_eq!(blamed(&node), [(StaleReason::LeftoverRows, 1)]);
+
+    // An acknowledged mark explains nothing, although the worker's projection still has it.
+    let acknowledgement = requests::acknowledge(&node.log.stored(), Default::default());
+    update(&mut node, acknowledgement);
+    node.feed(vec![read(3)]);
+    assert_eq!(blamed(&node), [(StaleReason::LeftoverRows, 3)]);
 }
 
 #[test]

@@ -12,6 +12,7 @@ use tracing::info;
 
 use super::Reads;
 use crate::comparison::Request;
+use crate::worker::Assignment;
 use crate::{Record, RecordKind};
 
 impl Reads {
@@ -68,7 +69,7 @@ impl Reads {
         &mut self,
         result: Result<TopicDifferences, String>,
         scn: Scn,
-        stored: &Delivery,
+        stored: &Assignment,
     ) {
         let table = self.read_back.table().expect("it was being swept");
         let tables = TableSet::Table(Name::clone(table));
@@ -89,7 +90,7 @@ impl Reads {
         tables: TableSet,
         result: Result<TopicDifferences, String>,
         scn: Scn,
-        stored: &Delivery,
+        stored: &Assignment,
     ) {
         let differences = match result {
             Ok(_) if self.has_lost_delete => Err("Kafka has rejected a delete".to_owned()),
@@ -106,7 +107,7 @@ impl Reads {
             Ok(differences) => differences,
             Err(reason) => {
                 self.give_up(&reason);
-                return self.end_unswept(tables, scn, stored);
+                return self.end_unswept(tables, scn, &stored.delivery);
             }
         };
         self.read_back.stop();
@@ -133,13 +134,19 @@ impl Reads {
             tables: tables.clone(),
             sweep: Sweep::Nothing,
         });
-        // A mark that can leave rows outlasts that read, and still names the transaction that caused it.
-        let is_marked = stored.stale.marks().any(|(marked, mark)| {
-            *marked == tables && mark.reasons().any(StaleReason::leaves_rows)
-        });
-        if !is_marked {
+        if !self.explains_leftovers(&tables, stored) {
             self.mark_leftovers(tables, scn);
         }
+    }
+
+    /// Whether a table has a mark that can leave rows. That outlasts a read that has deleted nothing, and
+    /// still names the transaction that caused it.
+    fn explains_leftovers(&self, table: &TableSet, stored: &Assignment) -> bool {
+        // An operator may have acknowledged the projected marks that are no longer pending.
+        let projected = self.projected.stale.marks();
+        let pending = projected.filter(|(_, mark)| mark.scn > stored.position.scn);
+        let mut marks = stored.delivery.stale.marks().chain(pending);
+        marks.any(|(marked, mark)| marked == table && mark.reasons().any(StaleReason::leaves_rows))
     }
 
     /// Starts a comparison if the table is stale, or its group's read may repair a mark.

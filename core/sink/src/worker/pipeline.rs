@@ -136,8 +136,7 @@ impl Pipeline {
         stored: &Assignment,
         activity: &mut Activity,
     ) {
-        self.intake
-            .swept(result, &stored.delivery, &mut self.outbox);
+        self.intake.swept(result, stored, &mut self.outbox);
         self.take_held(stored, activity);
     }
 
