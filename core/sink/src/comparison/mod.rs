@@ -267,7 +267,9 @@ impl Comparison {
     pub fn doubt(&self) -> Option<String> {
         (self.unexplained > 0).then(|| {
             format!(
-                "its topic has {} more key(s) from another producer, or from a sink that was removed",
+                "its topic has {} more key(s) from another producer, or from a sink that was removed. A \
+                 repair leaves those. If nothing else writes to the topic, delete it, clear the table at \
+                 its consumers, and repair the table",
                 self.unexplained
             )
         })

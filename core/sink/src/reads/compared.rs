@@ -46,12 +46,15 @@ impl Reads {
             .filter(|_| self.read_back.holds_stream())
         {
             return Some(format!(
-                "It is reading the topic of {}.{}",
+                "The sink is reading the topic of {}.{}",
                 table.0, table.1
             ));
         }
         let (tables, text) = self.unswept.as_ref()?;
-        stored.stale.mark_of(tables).map(|_| format!("It {text}"))
+        stored
+            .stale
+            .mark_of(tables)
+            .map(|_| format!("The sink {text}"))
     }
 
     pub(crate) fn take_notices(&mut self) -> Vec<String> {
@@ -124,10 +127,11 @@ impl Reads {
         };
         let text = format!(
             "could not delete {undeletable} old row(s) of {tables} in its last repair, because {reason}. \
-             Delete the topic if nothing else writes to it, clear the table at its consumers, and run \
-             `kingbus sink repair {}` with --tables and that table. `kingbus sink ack` keeps the rows \
-             instead, and `kingbus sink verify` continues to report them",
-            self.config.name
+             Delete the topic of that table if nothing else writes to it, clear the table at its consumers, \
+             and run `kingbus sink repair {} --tables '{}'`. `kingbus sink ack` keeps the rows instead, \
+             and `kingbus sink verify` continues to report them",
+            self.config.name,
+            tables.to_string().replace('\'', r"'\''")
         );
         self.report(tables.clone(), text);
         self.store(DeliveryChange::EndRead {

@@ -3,7 +3,7 @@
 use kingbus_admin_api::cdc::SinkDetails;
 use kingbus_api::cdc::SinkStatus;
 use kingbus_api::sink_settings::SinkSettings;
-use kingbus_api::sink_tables::{SinkTable, TableState};
+use kingbus_api::sink_tables::{SinkTable, StaleReason, TableState};
 use kingbus_base::text::printable;
 use kingbus_platform::config::units::span;
 use serde_json::{Value, json};
@@ -111,7 +111,7 @@ pub(super) fn details(
         .iter()
         .any(|table| table.state == TableState::Stale)
     {
-        text += &repair_advice(&status.name, &settings);
+        text += &repair_advice(&status, &settings);
     }
     for warning in warnings {
         text += &format!("Note: {}\n", printable(&warning));
@@ -237,10 +237,22 @@ pub(super) fn missing_sweep(settings: &SinkSettings) -> Option<&'static str> {
     }
 }
 
-fn repair_advice(sink: &str, settings: &SinkSettings) -> String {
+fn repair_advice(status: &SinkStatus, settings: &SinkSettings) -> String {
+    let sink = &status.name;
+    let has = |reason| status.tables.iter().any(|one| one.reason == Some(reason));
     let mut text = format!("To read the stale tables again, run `kingbus sink repair {sink}`.\n");
     if let Some(option) = missing_sweep(settings) {
         text += &format!("Without {option}, that deletes no rows at the destination.\n");
+    }
+    if has(StaleReason::LeftoverRows) && compares(settings) {
+        text += &format!(
+            "Old rows that one repair has left usually survive the next. `kingbus sink verify {sink}` says \
+             why, and how to remove them.\n"
+        );
+    }
+    if has(StaleReason::Repeated) && settings.markers != Some(true) {
+        text += "Each repair duplicates the rows of a table without a key. Clear it at the destination \
+                 first, and acknowledge it once it has been read.\n";
     }
     text + &format!(
         "To accept them as they are, run `kingbus sink ack {sink}`. Both take --tables.\n"
