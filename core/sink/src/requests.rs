@@ -1,5 +1,7 @@
 //! Turns an operator's requests into updates of a sink, with their consequences for its tables.
 
+use std::collections::BTreeSet;
+
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::sink_settings::SinkSettings;
 use kingbus_api::sink_tables::{StaleReason, TableSet};
@@ -9,6 +11,7 @@ use kingbus_base::invalid::InvalidValue;
 use kingbus_base::version::Version;
 use kingbus_log::state::cdc::{CdcChange, Checkpoint, SinkChange, SinkDefinition, SinkUpdate};
 use kingbus_log::state::delivery::{DeliveryChange, Fencing};
+use kingbus_log::state::stale_tables::Mark;
 use kingbus_schema::{History, Selection, SourceTraits};
 
 use crate::Config;
@@ -17,6 +20,12 @@ use crate::worker::Assignment;
 
 /// More marks than this would not fit in a Raft entry.
 const MARKS_MAX: usize = 1_000;
+
+/// With many more, their marks would be merged into a group.
+const LIVE_REPAIRS_MAX: usize = 100;
+
+const NO_MATCH: &str =
+    "No stale table matches. Check the spelling and case against `kingbus sink show`.";
 
 /// Replaces the settings. With `names_tables`, the tables that earlier snapshots have added are removed.
 pub fn configure(
@@ -158,22 +167,44 @@ pub fn skip(stored: &Assignment) -> Result<SinkUpdate, Refusal> {
 
 /// Makes these stale tables live. One that becomes stale again in the meantime stays stale. If it is for
 /// all tables, it also acknowledges the dead letters.
-pub fn acknowledge(stored: &Assignment, selection: Selection) -> Result<SinkUpdate, Refusal> {
-    let clears_dead_letters = selection.is_all() && stored.delivery.dead_letter.is_some();
-    let mut update = for_marks(stored, selection, |tables, serial| DeliveryChange::Reduce {
-        tables,
-        serial,
-        to: Vec::new(),
-    })?;
-    if clears_dead_letters {
-        update.delivery.push(DeliveryChange::SetDeadLetter(None));
+pub fn acknowledge(
+    stored: &Assignment,
+    config: &Config,
+    selection: Selection,
+) -> Result<SinkUpdate, Refusal> {
+    let selection = selection.for_source(stored.folds_case);
+    let mut delivery = Vec::new();
+    for (tables, mark) in selected_marks(stored, &selection)? {
+        // The request is a part of the mark, and would be lost with it.
+        if mark.is_repair_requested {
+            return Err(Refusal::rejected(format!(
+                "A repair of {tables} has been requested, and has not started yet. Acknowledge it once it \
+                 has been read, or cancel the repair with `kingbus consumers snapshot {} --cancel`.",
+                config.name
+            )));
+        }
+        delivery.push(DeliveryChange::Reduce {
+            tables: tables.clone(),
+            serial: mark.serial,
+            to: Vec::new(),
+        });
     }
-    Ok(update)
+    if delivery.is_empty() && !selection.is_all() {
+        return Err(Refusal::new(ErrorCode::NotFound, NO_MATCH));
+    }
+    if selection.is_all() && stored.delivery.dead_letter.is_some() {
+        delivery.push(DeliveryChange::SetDeadLetter(None));
+    }
+    Ok(SinkUpdate {
+        delivery,
+        ..SinkUpdate::default()
+    })
 }
 
 /// Has these stale tables read again. Unlike a snapshot request, it never adds tables to the sink.
 ///
-/// A single table need not be stale: a comparison or the operator may have found that it differs.
+/// A table that is named without wildcards need not be stale: a comparison or the operator may have found
+/// that it differs.
 pub fn repair(
     stored: &Assignment,
     config: &Config,
@@ -181,21 +212,33 @@ pub fn repair(
     history: Option<&History>,
 ) -> Result<SinkUpdate, Refusal> {
     let selection = selection.for_source(stored.folds_case);
-    if let Some(table @ TableSet::Table(name)) = &selection.as_set()
-        && stored.delivery.stale.mark_of(table).is_none()
-        && stored.selection(config).wants(&name.0, &name.1)
-        && history.is_some_and(|history| history.tables().any(|(known, _)| known == name))
-        && stored.cluster_version >= Version::SIXTH
-    {
-        let mut delivery = mark(stored, vec![table.clone()], StaleReason::Requested);
-        delivery.push(DeliveryChange::RequestRepair(table.clone()));
-        return Ok(SinkUpdate {
-            delivery,
-            ..SinkUpdate::default()
-        });
+    let stale = selected_marks(stored, &selection)?.into_iter();
+    let mut delivery =
+        Vec::from_iter(stale.map(|(tables, _)| DeliveryChange::RequestRepair(tables.clone())));
+    let live = history.map_or_else(Vec::new, |history| {
+        named_live_tables(stored, config, &selection, history)
+    });
+    if !live.is_empty() && stored.cluster_version < Version::SIXTH {
+        let text = "Repairing a live table needs cluster version 6. Upgrade all nodes, or name only stale \
+                    tables.";
+        return Err(Refusal::new(ErrorCode::UpgradeRequired, text));
     }
-    for_marks(stored, selection, |tables, _| {
-        DeliveryChange::RequestRepair(tables)
+    if live.len() > LIVE_REPAIRS_MAX {
+        return Err(Refusal::rejected(format!(
+            "Name at most {LIVE_REPAIRS_MAX} live tables at a time."
+        )));
+    }
+    for table in live {
+        delivery.extend(mark(stored, vec![table.clone()], StaleReason::Requested));
+        delivery.push(DeliveryChange::RequestRepair(table));
+    }
+    if delivery.is_empty() && !selection.is_all() {
+        let text = format!("{NO_MATCH} To repair a live table, name it without wildcards.");
+        return Err(Refusal::new(ErrorCode::NotFound, text));
+    }
+    Ok(SinkUpdate {
+        delivery,
+        ..SinkUpdate::default()
     })
 }
 
@@ -229,30 +272,41 @@ pub fn check_column_names(changed: &SinkSettings, history: &History) -> Result<(
     Ok(())
 }
 
-fn for_marks(
-    stored: &Assignment,
-    selection: Selection,
-    change: impl Fn(TableSet, u64) -> DeliveryChange,
-) -> Result<SinkUpdate, Refusal> {
-    let selection = selection.for_source(stored.folds_case);
-    let mut update = SinkUpdate::default();
+/// Fails if the selection has only a part of a stale group.
+fn selected_marks<'a>(
+    stored: &'a Assignment,
+    selection: &Selection,
+) -> Result<Vec<(&'a TableSet, &'a Mark)>, Refusal> {
+    let mut selected = Vec::new();
     for (tables, mark) in stored.delivery.stale.marks() {
         if selection.covers(tables) {
-            update.delivery.push(change(tables.clone(), mark.serial));
+            selected.push((tables, mark));
         } else if selection.overlaps(tables) {
             return Err(Refusal::rejected(format!(
                 "The sink's tables in {tables} are stale as a group. Name the group, or leave out --tables."
             )));
         }
     }
-    if update.delivery.is_empty() && !selection.is_all() {
-        return Err(Refusal::new(
-            ErrorCode::NotFound,
-            "No stale table matches. Check the spelling and case against `kingbus sink show`. To repair a \
-             live table, name only that one, without wildcards.",
-        ));
-    }
-    Ok(update)
+    Ok(selected)
+}
+
+/// Returns the sink's existing tables that a selection names without wildcards, and that are not stale.
+fn named_live_tables(
+    stored: &Assignment,
+    config: &Config,
+    selection: &Selection,
+    history: &History,
+) -> Vec<TableSet> {
+    let delivered = stored.selection(config);
+    let known = BTreeSet::from_iter(history.tables().map(|(name, _)| name));
+    let mut named = selection.table_sets();
+    named.retain(|tables| {
+        matches!(tables, TableSet::Table(name) if known.contains(name))
+            && selection.covers(tables)
+            && delivered.overlaps(tables)
+            && stored.delivery.stale.mark_of(tables).is_none()
+    });
+    named
 }
 
 /// Returns the tables whose columns change under the rules that they have inherited through renames.

@@ -36,6 +36,24 @@ fn update(node: &mut Node, update: Result<SinkUpdate, Refusal>) {
         .expect("applied");
 }
 
+fn acknowledge(node: &Node, tables: &str) -> Result<SinkUpdate, Refusal> {
+    let tables = tables.parse().expect("patterns");
+    requests::acknowledge(&node.log.stored(), &node.log.config, tables)
+}
+
+/// Returns a history with these tables of `d`.
+fn history_of(tables: &[&str]) -> History {
+    let mut history = History::default();
+    for table in tables {
+        let statement = Statement {
+            text: format!("CREATE TABLE d.{table}").into(),
+            ..Statement::default()
+        };
+        history.follow(1, &statement);
+    }
+    history
+}
+
 fn statement(scn: u64) -> Vec<Event> {
     vec![
         Event::Stale {
@@ -98,9 +116,6 @@ fn every_kind_of_obstacle_can_be_skipped_and_leaves_a_mark() {
 fn acknowledgement_does_not_cover_a_later_change_or_part_of_a_group() {
     let mut node = webhook();
     node.feed(statement(1));
-    let acknowledge = |node: &Node, tables: &str| {
-        requests::acknowledge(&node.log.stored(), tables.parse().expect("patterns"))
-    };
     assert!(acknowledge(&node, "d.t").is_err());
     let early = acknowledge(&node, "");
     node.feed(statement(2));
@@ -109,6 +124,60 @@ fn acknowledgement_does_not_cover_a_later_change_or_part_of_a_group() {
     let timely = acknowledge(&node, "");
     update(&mut node, timely);
     assert!(stale(&node).is_empty());
+}
+
+#[test]
+fn acknowledgement_does_not_cancel_a_requested_repair() {
+    let started = Milestone::JobStarted(Job::default());
+    for milestone in [started, Milestone::Cancelled(Vec::new())] {
+        let mut node = webhook();
+        node.feed(statement(1));
+        let repair = requests::repair(
+            &node.log.stored(),
+            &node.log.config,
+            Default::default(),
+            None,
+        );
+        update(&mut node, repair);
+        let refusal = acknowledge(&node, "").expect_err("it is pending");
+        assert!(refusal.text.contains("snapshot s --cancel"), "{refusal}");
+
+        node.feed(vec![Event::Boundary {
+            scn: Scn(1),
+            progress: None,
+            milestones: vec![milestone],
+        }]);
+        let acknowledgement = acknowledge(&node, "");
+        update(&mut node, acknowledgement);
+        assert!(stale(&node).is_empty());
+    }
+}
+
+#[test]
+fn repair_reads_every_live_table_that_is_named_without_wildcards() {
+    let history = history_of(&["a (i INT)", "b (i INT)", "c (i INT)", "out (i INT)"]);
+    let mut node = Node::new(json!({ "url": "http://destination", "tables": "d.*,!d.out" }));
+    let truncated = Event::Stale {
+        scn: Scn(1),
+        tables: TableSet::Table(("d".to_owned(), "a".to_owned())),
+        reason: StaleReason::Truncated,
+    };
+    node.feed(vec![truncated, boundary(1)]);
+    let repair = |node: &Node, tables: &str| {
+        let tables = tables.parse().expect("patterns");
+        requests::repair(&node.log.stored(), &node.log.config, tables, Some(&history))
+    };
+    for tables in ["d.b*", "d.typo", "d.out", "d.b,!d.b"] {
+        assert!(repair(&node, tables).is_err(), "{tables}");
+    }
+    node.log.version = Version::FIFTH;
+    assert!(repair(&node, "d.a,d.b").is_err());
+    node.log.version = Version::SIXTH;
+
+    let all = repair(&node, "d.a,d.b,d.c");
+    update(&mut node, all);
+    node.wait(2_000);
+    assert_eq!(node.rereads[..3], ["`d`.`a`", "`d`.`b`", "`d`.`c`"]);
 }
 
 #[test]
@@ -135,18 +204,7 @@ fn table_without_a_key_is_stale_once_it_is_read_twice_without_markers() {
 
 #[test]
 fn table_without_a_key_is_stale_once_other_tables_shift_its_ids() {
-    let mut history = History::default();
-    for text in [
-        "CREATE TABLE d.keyed (id INT KEY)",
-        "CREATE TABLE d.keyless (id INT)",
-        "CREATE TABLE d.other (id INT)",
-    ] {
-        let statement = Statement {
-            text: text.into(),
-            ..Statement::default()
-        };
-        history.follow(1, &statement);
-    }
+    let history = history_of(&["keyed (id INT KEY)", "keyless (id INT)", "other (id INT)"]);
     let settings = |tables| json!({ "url": "http://destination", "tables": tables });
     for (tables, expected) in [("d.*", &[][..]), ("d.key*", &["d.keyless settings"])] {
         let mut node = Node::new(settings("d.*"));
@@ -315,7 +373,7 @@ fn undeletable_rows_are_blamed_on_their_cause_even_before_its_mark_is_stored() {
     assert_eq!(blamed(&node), [(StaleReason::LeftoverRows, 1)]);
 
     // An acknowledged mark explains nothing, although the worker's projection still has it.
-    let acknowledgement = requests::acknowledge(&node.log.stored(), Default::default());
+    let acknowledgement = acknowledge(&node, "");
     update(&mut node, acknowledgement);
     node.feed(vec![read(3)]);
     assert_eq!(blamed(&node), [(StaleReason::LeftoverRows, 3)]);

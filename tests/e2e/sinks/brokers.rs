@@ -37,7 +37,7 @@ fn wait_report(stage: &Stage, sink: &str, parts: &[&str]) {
 }
 
 #[track_caller]
-fn assert_has(text: &str, parts: &[&str]) {
+pub(super) fn assert_has(text: &str, parts: &[&str]) {
     for part in parts {
         assert!(text.contains(part), "{part:?} is missing from: {text}");
     }

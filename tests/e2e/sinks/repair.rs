@@ -11,7 +11,7 @@ use kingbus_harness::wait;
 use serde_json::Value;
 
 use super::avro::create_table_of_all_types;
-use super::brokers::password_option;
+use super::brokers::{assert_has, password_option};
 use super::{compacted, remedy, run, wait_delivered, words};
 use crate::changes::types::FLAGS;
 
@@ -137,6 +137,64 @@ fn cascade_ends_as_deletes(version: Version) {
 }
 
 #[test]
+fn repair_of_a_stale_and_a_live_table_survives_an_early_acknowledgement() {
+    let stage = shop("repair-list", Version::V8_0);
+    let (sink, brokers) = (unique("repair"), Broker::shared().address());
+    let options = "--tables d.* --snapshot --create-topics";
+    run(
+        &stage,
+        &format!("sink add {sink} --kafka {brokers} {options}"),
+    );
+    wait_state(&stage, &sink, "live");
+    stage.run(&["DELETE FROM d.users WHERE id = 0"]);
+    stage
+        .source
+        .run(&["SET sql_log_bin = 0", "INSERT INTO d.users VALUES (3)"]);
+    wait_state(&stage, &sink, "stale");
+
+    let operator = operator(&stage);
+    let repair = format!("sink repair {sink} --tables d.orders,d.users");
+    operator
+        .run(&format!("{repair} --dry-run"))
+        .expect(0, "d.users: 1 missing");
+    run(&stage, &format!("sink pause {sink}"));
+    let requested = operator
+        .run(&format!("{repair},d.typo"))
+        .expect(0, "a repair of d.orders, d.users in");
+    assert_has(&requested.errors, &["no table d.typo", "is paused"]);
+    operator
+        .run(&format!("sink ack {sink}"))
+        .expect(1, "has not started");
+    run(&stage, &format!("sink resume {sink}"));
+    wait_state(&stage, &sink, "live");
+    stage
+        .node()
+        .wait_output(&["sink", "show", &sink], "tables live");
+    operator
+        .run(&format!("sink verify {sink}"))
+        .expect(0, "Equal: 2.");
+}
+
+#[test]
+fn slow_starting_over_removes_the_rows_that_a_removed_sink_has_left() {
+    let stage = shop("repair-removed", Version::V8_0);
+    let removed = add_sink(&stage, "");
+    wait_state(&stage, &removed, "live");
+    run(&stage, &format!("sink remove {removed} --yes"));
+    stage.run(&["DELETE FROM d.orders WHERE id = 1"]);
+    let sink = add_sink(&stage, &format!("--topic-prefix {removed}"));
+    wait_state(&stage, &sink, "live");
+    let (operator, verify) = (operator(&stage), format!("sink verify {sink}"));
+    operator.run(&verify).expect(3, "delete it");
+
+    Broker::shared().delete_topic(&format!("{removed}.d.orders"));
+    wait_state(&stage, &sink, "stale because its topic");
+    run(&stage, &format!("sink repair {sink}"));
+    wait_state(&stage, &sink, "live");
+    operator.run(&verify).expect(0, "equal, 29 row(s)");
+}
+
+#[test]
 fn consumer_that_ignores_case_keeps_a_row_whose_key_a_cascade_has_respelled() {
     let stage = Stage::start("repair-case", 1, Versions::all(Version::V8_0), &[]);
     stage.run(&[
@@ -185,14 +243,15 @@ fn delete_does_not_repeat_a_value_that_has_been_hidden_since() {
     assert_eq!(count_records(&format!("{other}.d.orders")), [30, 10, 10]);
 
     let topic = format!("{hiding}.d.orders");
-    stage.node().wait_output(
+    let shown = stage.node().wait_output(
         &["sink", "show", &hiding],
         "now excludes or masks. Delete the topic",
     );
     assert_eq!(count_records(&topic), [50, 0, 0]);
     Broker::shared().delete_topic(&topic);
     wait_state(&stage, &hiding, "stale because its topic");
-    run(&stage, &format!("sink repair {hiding} --tables d.orders"));
+    let (_, advice) = shown.split_once("Delete the topic").expect("it is there");
+    run(&stage, remedy(&advice.replace('\'', "")));
     wait_state(&stage, &hiding, "live");
     assert_eq!(count_records(&topic), [20, 0, 0]);
 

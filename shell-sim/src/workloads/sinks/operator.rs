@@ -153,7 +153,9 @@ impl Operator {
                 },
                 Some(seen.history),
             ),
-            5 => update(requests::acknowledge(stored, tables.parse().expect("patterns")).ok()?),
+            5 => update(
+                requests::acknowledge(stored, config, tables.parse().expect("patterns")).ok()?,
+            ),
             6 => update(requests::reset(
                 stored,
                 checkpoint(env, node, with_snapshot(stored.position.scn)),

@@ -183,12 +183,9 @@ pub(crate) async fn acknowledge(
     body: JsonBody<StaleSelection>,
 ) -> Result<Json<Done>, Failure> {
     let tables = stale_selection(&body)?;
-    let (stored, _) = load(&port, &name).await?;
-    port.change_cdc(CdcChange::UpdateSink(
-        name,
-        requests::acknowledge(&stored, tables)?,
-    ))
-    .await
+    let (stored, config) = load(&port, &name).await?;
+    let update = requests::acknowledge(&stored, &config, tables)?;
+    port.change_cdc(CdcChange::UpdateSink(name, update)).await
 }
 
 pub(crate) async fn pause(port: Port, Path(name): Path<String>) -> Result<Json<Done>, Failure> {

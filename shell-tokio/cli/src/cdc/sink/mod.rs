@@ -9,6 +9,7 @@ use clap::{ArgGroup, Args, Subcommand};
 use kingbus_admin_api::cdc::{NewSink, SinkDetails, SinkReset, StaleSelection};
 use kingbus_admin_api::request::{Endpoint, Id};
 use kingbus_admin_api::{Done, endpoints};
+use kingbus_api::cdc::SinkState;
 use kingbus_api::doctor::{Diagnosis, Verdict};
 use kingbus_api::sink_settings::SinkSettings;
 use kingbus_api::sink_tables::{SinkTable, StaleReason, TableState};
@@ -76,7 +77,7 @@ pub(crate) enum SinkCommand {
     /// Compare a Kafka sink's topics with the tables. Exits with 1 if one differs, or with 3 if one was not
     /// checked
     Verify(VerifyArgs),
-    /// Read the stale tables again, or one table that is not stale
+    /// Read the stale tables again, and any that --tables names without wildcards
     Repair {
         #[command(flatten)]
         stale: StaleArgs,
@@ -230,7 +231,10 @@ impl SinkCommand {
 impl StaleArgs {
     fn repair(self) -> Result<()> {
         let SinkDetails {
-            settings, status, ..
+            settings,
+            status,
+            tables,
+            ..
         } = self.sink.details()?.parse()?;
         let may_have_old_rows = self.tables.is_some()
             || status
@@ -242,11 +246,19 @@ impl StaleArgs {
                 "Without {option}, a repair deletes no rows, so a table that may have old ones stays stale."
             ));
         }
-        self.change(
-            status.tables,
-            endpoints::REPAIR_STALE,
-            "Requested a repair of",
-        )
+        // The node refuses only a request in which nothing matches.
+        let list = self.tables.as_deref().filter(|text| text.contains(','));
+        if let Err(error) = verify::require_tables(&status.name, &tables, list) {
+            warn(&error.to_string());
+        }
+        if status.state == SinkState::Paused {
+            warn(&format!(
+                "The sink is paused. The repair starts after `kingbus sink resume {}`.",
+                status.name
+            ));
+        }
+        let repaired = verify::repairable(tables, self.tables.as_deref());
+        self.change(repaired, endpoints::REPAIR_STALE, "Requested a repair of")
     }
 
     fn acknowledge(self) -> Result<()> {
@@ -265,9 +277,12 @@ impl StaleArgs {
                 "Acknowledged the dead letters and all stale tables of",
             );
         }
-        self.change(status.tables, endpoints::ACKNOWLEDGE_STALE, "Acknowledged")
+        let mut stale = status.tables;
+        stale.retain(|table| table.state == TableState::Stale);
+        self.change(stale, endpoints::ACKNOWLEDGE_STALE, "Acknowledged")
     }
 
+    /// `tables` are those that the request can affect.
     fn change(
         self,
         tables: Vec<SinkTable>,
@@ -276,10 +291,7 @@ impl StaleArgs {
     ) -> Result<()> {
         let Named { node, name } = &self.sink;
 
-        let stale = tables
-            .into_iter()
-            .filter(|row| row.state == TableState::Stale)
-            .map(|row| row.table);
+        let names = tables.into_iter().map(|row| row.table);
         // The node reports malformed patterns.
         let given: Selection = self
             .tables
@@ -294,7 +306,7 @@ impl StaleArgs {
                 .and_then(|name| name.as_set());
             tables.is_none_or(|tables| given.covers(&tables))
         };
-        let mut shown = Vec::from_iter(stale.filter(is_given)).join(", ");
+        let mut shown = Vec::from_iter(names.filter(is_given)).join(", ");
         if self.tables.is_none() && shown.is_empty() {
             return message(&format!("Sink '{name}' has no stale tables."));
         }

@@ -55,13 +55,12 @@ impl VerifyArgs {
         {
             let table = printable(&first.table).replace('\'', r"'\''");
             let repair = format!("`kingbus sink repair {name} --tables '{table}'`");
-            if let Some(reason) = &first.differences.undeletable_reason {
+            if first.differences.undeletable > 0 {
                 bail!(
-                    "{different} table(s) differ from their topics. A repair cannot delete some rows of {}, \
-                     because {}. Delete its topic if nothing else writes to it, clear the table at its \
-                     consumers, and run {repair}.",
-                    printable(&first.table),
-                    printable(reason)
+                    "{different} table(s) differ from their topics. To remove the old rows of {}, delete \
+                     its topic if nothing else writes to it, clear the table at its consumers, and run \
+                     {repair}.",
+                    printable(&first.table)
                 );
             }
             bail!("{different} table(s) differ from their topics. To repair one, run {repair}.");
@@ -73,15 +72,10 @@ impl VerifyArgs {
 /// Shows what a repair of these tables, or else of the stale ones, would send.
 pub(super) fn dry_run(sink: &Named, patterns: Option<&str>) -> Result<()> {
     let SinkDetails {
-        settings,
-        mut tables,
-        ..
+        settings, tables, ..
     } = sink.details()?.parse()?;
     require_tables(&sink.name, &tables, patterns)?;
-    let only = patterns.and_then(|text| text.parse::<Selection>().ok()?.as_set());
-    let is_single = only.is_some_and(|set| set.table().is_some());
-    tables.retain(|table| is_single || table.state == TableState::Stale);
-    let names = select(tables, patterns)?;
+    let names = select(repairable(tables, patterns), patterns)?;
     if names.is_empty() {
         return message(&format!(
             "No stale table is selected. To compare the live ones, run `kingbus sink verify {}`.",
@@ -103,8 +97,21 @@ pub(super) fn dry_run(sink: &Named, patterns: Option<&str>) -> Result<()> {
     require_checked(all.iter().filter(|table| table.reason.is_some()).count())
 }
 
+/// Returns the stale tables, and those that are named without wildcards.
+pub(super) fn repairable(mut tables: Vec<SinkTable>, patterns: Option<&str>) -> Vec<SinkTable> {
+    let given = patterns.and_then(|text| text.parse::<Selection>().ok());
+    let named = given.map_or_else(Vec::new, |given| given.table_sets());
+    let named = Vec::from_iter(named.iter().map(ToString::to_string));
+    tables.retain(|table| table.state == TableState::Stale || named.contains(&table.table));
+    tables
+}
+
 /// Fails if one of the patterns matches no table.
-fn require_tables(name: &str, tables: &[SinkTable], patterns: Option<&str>) -> Result<()> {
+pub(super) fn require_tables(
+    name: &str,
+    tables: &[SinkTable],
+    patterns: Option<&str>,
+) -> Result<()> {
     // A quoted name can have a comma.
     let parts = patterns
         .into_iter()
@@ -169,6 +176,8 @@ fn describe(table: &VerifiedTable) -> String {
         missing,
         different,
         leftover,
+        undeletable,
+        undeletable_reason,
         examples,
         ..
     } = &table.differences;
@@ -183,6 +192,12 @@ fn describe(table: &VerifiedTable) -> String {
     for example in examples {
         text += &format!("  {} {}\n", example.kind, printable(&example.key));
     }
+    if let Some(reason) = undeletable_reason {
+        text += &format!(
+            "  A repair cannot delete {undeletable} old row(s), because {}.\n",
+            printable(reason)
+        );
+    }
     text
 }
 
@@ -192,22 +207,14 @@ fn consequence(table: &VerifiedTable) -> String {
         different,
         leftover,
         undeletable,
-        undeletable_reason,
         ..
     } = &table.differences;
     if table.reason.is_some() {
         return String::new();
     }
-    let kept = undeletable_reason.as_ref().map(|reason| {
-        format!(
-            " It would leave {undeletable} old row(s), because {}.",
-            printable(reason)
-        )
-    });
     format!(
-        "  A repair would send {} upsert(s) and {} delete(s).{}\n",
+        "  A repair would send {} upsert(s) and {} delete(s).\n",
         missing + different,
         leftover - undeletable,
-        kept.unwrap_or_default()
     )
 }
