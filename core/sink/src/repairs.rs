@@ -33,6 +33,13 @@ struct Cooldown {
 }
 
 impl Repairs {
+    /// Keeps the time for which the sink was stopped from counting toward its unfinished round.
+    pub(crate) fn restart_round(&mut self, now_ms: u64) {
+        if !self.round.is_empty() {
+            self.round_started_ms = now_ms;
+        }
+    }
+
     /// Returns the jobs of a new round. `suspended` has the tables of each unfinished job.
     pub(crate) fn next_round(
         &mut self,

@@ -7,9 +7,9 @@ use kingbus_base::version::Version;
 use kingbus_binlog::scn::Scn;
 use kingbus_cdc::event::{Change, ChangeKind, Defect, Event};
 use kingbus_cdc::snapshot::Milestone;
-use kingbus_log::state::cdc::{CdcChange, SinkUpdate};
+use kingbus_log::state::cdc::{CdcChange, SinkChange, SinkUpdate};
 use kingbus_schema::{History, Statement};
-use kingbus_sink::worker::Input;
+use kingbus_sink::worker::{Input, TICK_MS};
 use kingbus_sink::{TopicRole, requests};
 use serde_json::json;
 
@@ -151,6 +151,27 @@ fn acknowledgement_does_not_cancel_a_requested_repair() {
         update(&mut node, acknowledgement);
         assert!(stale(&node).is_empty());
     }
+}
+
+#[test]
+fn pause_during_an_automatic_repair_does_not_postpone_the_next_one() {
+    let mut node = Node::new(json!({
+        "url": "http://destination",
+        "on_stale": "resnapshot",
+        "resnapshot_interval": "5s",
+    }));
+    node.wait(1_000);
+    node.step(Input::Events(statement(1)));
+    while node.rereads.is_empty() {
+        assert!(node.now_ms < 10_000, "no repair starts");
+        node.wait(TICK_MS);
+    }
+    for (change, ms) in [(SinkChange::Pause, 600_000), (SinkChange::Resume, 20_000)] {
+        let change = CdcChange::Sink("s".to_owned(), change);
+        node.log.apply(change).expect("applied");
+        node.wait(ms);
+    }
+    assert!(node.rereads.len() > 1);
 }
 
 #[test]

@@ -209,6 +209,7 @@ impl Worker {
         self.activity
             .outputs
             .push_back(Output::Open(observed.clone()));
+        self.repairs.restart_round(now_ms);
         let is_new = before.sink.epoch == before.sink.reset && before.delivery.sequence == 0;
         State::Holding(Box::new(Epoch::new(observed.clone(), is_new)))
     }
