@@ -16,8 +16,10 @@ use crate::{OnStale, Policy};
 
 /// The jobs of a round are part of the position.
 const ROUND_JOBS_MAX: usize = 16;
-/// The time for a round's jobs to show up in the position.
-const ROUND_MS_MIN: u64 = 1_000;
+const CHECK_INTERVAL_MS: u64 = 1_000;
+/// The time for a round's jobs to show up in the stored position, which is renewed once a second. Until
+/// then, its tables still look as if they needed a repair.
+const ROUND_MS_MIN: u64 = 3_000;
 
 #[derive(Debug, Default)]
 pub(crate) struct Repairs {
@@ -49,7 +51,7 @@ impl Repairs {
         now_ms: u64,
     ) -> Vec<Job> {
         let round_ms = now_ms - self.round_started_ms;
-        if round_ms < ROUND_MS_MIN {
+        if round_ms < CHECK_INTERVAL_MS || round_ms < ROUND_MS_MIN && !self.round.is_empty() {
             return Vec::new();
         }
         let last = self.round.last().cloned();

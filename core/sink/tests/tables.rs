@@ -197,8 +197,9 @@ fn repair_reads_every_live_table_that_is_named_without_wildcards() {
 
     let all = repair(&node, "d.a,d.b,d.c");
     update(&mut node, all);
-    node.wait(2_000);
-    assert_eq!(node.rereads[..3], ["`d`.`a`", "`d`.`b`", "`d`.`c`"]);
+    // Once each, although the stored position does not show their jobs yet.
+    node.wait(3_000);
+    assert_eq!(node.rereads, ["`d`.`a`", "`d`.`b`", "`d`.`c`"]);
 }
 
 #[test]
