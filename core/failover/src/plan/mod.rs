@@ -5,6 +5,7 @@
 
 pub(crate) mod conditions;
 mod drift;
+mod fallback;
 mod fence;
 mod invariants;
 mod observe;
