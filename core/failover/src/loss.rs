@@ -178,7 +178,8 @@ impl Chooser<'_> {
         received.minus(&self.topology.view.applied.executed)
     }
 
-    fn is_from(&self, origin: &Server, channel: &Channel) -> bool {
+    /// Whether a channel replicates directly from `origin`.
+    pub(crate) fn is_from(&self, origin: &Server, channel: &Channel) -> bool {
         (&channel.host, channel.port) == (&origin.host, origin.port)
             || self
                 .last_seen(origin)

@@ -1,17 +1,15 @@
 //! Tests a replication group of three members as the source.
 
-use std::fs;
-
 use kingbus_harness::check::wait_same_executed;
 use kingbus_harness::group::{self, join};
 use kingbus_harness::kingbus::Cluster;
 use kingbus_harness::matrix::Versions;
-use kingbus_harness::mysqld::{REPL, Server, Version};
+use kingbus_harness::mysqld::{REPL, Version};
 use kingbus_harness::replica_set::{Clients, ReplicaSet};
 use kingbus_harness::scratch::Scratch;
 use kingbus_harness::wait;
 
-use super::{assert_contains, wait_writer, write};
+use super::{assert_contains, general_log, wait_writer, write};
 
 const VERSIONS: Versions = Versions::all(Version::V8_4).source_min(Version::V8_0);
 
@@ -123,9 +121,4 @@ fn assert_follows(set: &ReplicaSet, primary: usize) {
     write(&set.servers[primary]);
     let stored = |status: &serde_json::Value| status["executed"] == set.servers[primary].executed();
     set.wait_status("the write is stored", |status| stored(status).then_some(()));
-}
-
-fn general_log(server: &Server) -> String {
-    let bytes = fs::read(server.directory().join("general.log")).expect("a general log");
-    String::from_utf8_lossy(&bytes).into_owned()
 }

@@ -13,7 +13,7 @@ use kingbus_harness::replica_set::{
 use kingbus_harness::{disk, wait};
 use mysql::prelude::Queryable;
 
-use super::{assert_contains, write};
+use super::{assert_contains, general_log, write};
 
 const LAYOUT: Layout = Layout {
     versions: Versions::all(V8_4).source_min(V8_0),
@@ -51,6 +51,33 @@ fn slow_source_with_a_full_disk_is_named_and_replaced() {
     write(&set.servers[1]);
     set.servers[0].kill();
     assert!(commit.join().expect("no panic").is_err());
+}
+
+/// After a restart, that channel would acknowledge the commits that are waiting on the old source.
+#[test]
+fn direct_channel_is_removed_before_the_first_write() {
+    let mut set = ReplicaSet::start("direct-channel", LAYOUT);
+    let candidate = &set.servers[1];
+    move_to(candidate, set.servers[0].port());
+    let log = candidate.directory().join("general.log");
+    candidate.run(&[
+        &format!("SET GLOBAL general_log_file = '{}'", log.display()),
+        "SET GLOBAL general_log = ON",
+    ]);
+    write(&set.servers[0]);
+    wait_same_executed(&set.servers[0], candidate);
+    set.source(&ARM);
+    set.wait_ready(1);
+
+    set.servers[0].kill();
+    set.wait_source(1);
+    write(&set.servers[1]);
+    let log = general_log(&set.servers[1]);
+    let (before, _) = log
+        .split_once("GLOBAL read_only = OFF")
+        .expect("a promotion");
+    let reset = set.servers[1].version().translate("RESET REPLICA ALL");
+    assert!(before.contains(&reset), "{before}");
 }
 
 #[test]

@@ -53,6 +53,11 @@ fn wait_writer(set: &ReplicaSet, writer: Option<usize>) {
     }
 }
 
+fn general_log(server: &Server) -> String {
+    let bytes = std::fs::read(server.directory().join("general.log")).expect("a general log");
+    String::from_utf8_lossy(&bytes).into_owned()
+}
+
 #[track_caller]
 fn assert_contains(text: &str, parts: &[&str]) {
     for part in parts {

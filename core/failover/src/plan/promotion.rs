@@ -185,6 +185,14 @@ impl Planner<'_> {
         let mut actions: Vec<_> = running
             .map(|one| Action::Stop(one.name.clone(), Threads::Both))
             .collect();
+        // A restart would start a direct channel again, which could acknowledge the old source's commits.
+        if promotion.stage == Stage::Promoting
+            && let Some(origin) = &promotion.origin
+        {
+            let channels = topology.own_channels(source, seen).into_iter();
+            let direct = channels.filter(|one| self.chooser().is_from(origin, one));
+            actions.extend(direct.map(|one| Action::Remove(one.name.clone())));
+        }
         // After an abandoned switchover, semi-sync is as the operator left it, unless the server restarted.
         let is_restored = promotion.origin.is_none()
             && promotion.persist.is_some()
