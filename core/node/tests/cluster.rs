@@ -4,6 +4,7 @@ use kingbus_api::states::NodeRole;
 use kingbus_base::types::{NodeId, TICK_MS};
 use kingbus_base::version::Version;
 use kingbus_log::members::{MemberChange, Members};
+use kingbus_node::config::ELECTION_TICKS;
 use kingbus_node::corrupt_node_reports;
 use kingbus_node::io::{AdminEffect, AdminInput, DiskInput, Input, PeerInput};
 
@@ -142,6 +143,21 @@ fn node_removed_while_offline_is_notified() {
     cluster.machines.insert(follower, away);
     cluster.wait(3_000);
     assert_eq!(cluster.status(follower).role, NodeRole::Outside);
+}
+
+/// Raft forgets the active followers at each quorum check, which can precede their first health reports.
+#[test]
+fn followers_without_health_reports_are_reachable_at_every_tick() {
+    for ticks in 0..ELECTION_TICKS as u64 {
+        let mut cluster = Cluster::founded();
+        let (leader, _) = cluster.roles();
+        cluster.drops_control_messages = true;
+        cluster.distance = 1;
+        cluster.wait(5_000 + ticks * TICK_MS);
+        let (id, address) = (NodeId(4), "n4".to_owned());
+        let result = cluster.change(leader, MemberChange::Add { id, address });
+        assert_eq!(result, Ok(()), "after {ticks} ticks");
+    }
 }
 
 /// Returns a cluster with caught-up learner 4, and its leader.

@@ -52,6 +52,8 @@ pub(crate) struct Consensus {
     votes: Votes,
     /// The term and last index most recently acknowledged to a leader.
     acknowledged: (Term, Index),
+    /// The members that were active at a leader's last quorum check, which makes Raft forget them.
+    active_at_check: Vec<NodeId>,
 }
 
 /// A node's role in the Raft protocol. A learner is a follower.
@@ -76,7 +78,7 @@ pub(crate) struct Progress {
     pub(crate) matched: Index,
     /// The commit index that the member has reported.
     pub(crate) committed: Index,
-    /// Whether the member has responded within the last election timeout.
+    /// Whether the member has responded since the last quorum check, at most an election timeout ago.
     pub(crate) recent_active: bool,
 }
 
@@ -97,11 +99,18 @@ impl Consensus {
             election_spread: ELECTION_TICKS,
             votes: Votes::default(),
             acknowledged: (Term(0), Index(0)),
+            active_at_check: Vec::new(),
         }
     }
 
     /// Advances the election and heartbeat timers.
     pub(crate) fn tick(&mut self) {
+        if !self.is_leader() {
+            self.active_at_check.clear();
+        } else if self.raft.raft.election_elapsed + 1 >= ELECTION_TICKS {
+            let active = self.all_progress().filter(|(_, one)| one.recent_active);
+            self.active_at_check = active.map(|(id, _)| id).collect();
+        }
         self.raft.tick();
     }
 
@@ -217,7 +226,8 @@ impl Consensus {
     /// second away.
     pub(crate) fn is_active(&self, id: NodeId) -> bool {
         let progress = self.progress(id);
-        progress.is_some_and(|progress| progress.recent_active)
+        progress
+            .is_some_and(|progress| progress.recent_active || self.active_at_check.contains(&id))
     }
 
     pub(crate) fn log(&self) -> &RaftLog {

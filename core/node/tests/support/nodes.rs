@@ -49,6 +49,8 @@ pub(crate) struct Cluster {
     pub held_from: Option<u64>,
     pub held_only_to: Option<u64>,
     pub held: Vec<Envelope>,
+    /// Whether health reports and other control messages are lost.
+    pub drops_control_messages: bool,
 }
 
 impl Cluster {
@@ -113,6 +115,8 @@ impl Cluster {
             machine.node.step(input);
             while let Some(effect) = machine.node.poll() {
                 match machine.carry_out(id, effect) {
+                    Some((_, Input::Peer(PeerInput::Message(envelope))))
+                        if self.drops_control_messages && envelope.is_control_message() => {}
                     Some((to, Input::Peer(PeerInput::Message(envelope))))
                         if self.held_from == Some(id)
                             && self.held_only_to.is_none_or(|only| only == to)
