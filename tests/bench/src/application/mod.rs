@@ -7,7 +7,6 @@ mod sysbench;
 use std::iter;
 use std::time::Duration;
 
-use kingbus_harness::check::wait_same_executed;
 use kingbus_harness::mysqld::{SEMI_SYNC, Server};
 use kingbus_harness::scratch::Scratch;
 use kingbus_harness::{binaries, group, wait};
@@ -98,9 +97,11 @@ fn measure_group(arguments: &Arguments, figures: &mut Results) {
     sysbench::prepare(primary);
     measure(arguments, figures, "sysbench_local_group", primary, || {
         // One run's backlog must not slow down the next.
-        for secondary in secondaries {
-            wait_same_executed(primary, secondary);
-        }
+        wait::until("the secondaries have applied everything", || {
+            let executed = primary.executed();
+            let mut sets = secondaries.iter().map(Server::executed);
+            sets.all(|set| set == executed).then_some(())
+        });
         secondaries.iter().map(|one| one.process().cpu()).sum()
     });
 }
