@@ -197,6 +197,10 @@ pub const ELECTION_TICKS: usize = 50;
 /// Maximum number of append messages in flight to one follower.
 pub const INFLIGHT_MESSAGES_MAX: usize = 16;
 
+/// Maximum size in bytes of the entries that wait to be sent to the slower follower. Their frame must
+/// remain a [short one](crate::links::SHORT_FRAME_BYTES_MAX).
+pub const DEFERRED_BYTES_MAX: usize = 48 << 10;
+
 /// Maximum size in bytes, excluding payload, of one batch of committed entries.
 pub const COMMITTED_BYTES_MAX: u64 = 1 << 20;
 

@@ -174,6 +174,17 @@ fn who_has_replicas_hears_first_and_who_has_none_at_the_next_tick() {
     assert_eq!(leader.writes(), [vec![1, 3], vec![1, 3]]);
 }
 
+#[test]
+fn follower_with_replicas_gets_each_entry_although_the_quorum_does_not_need_it() {
+    for (needs, expected) in [(u64::MAX, vec![1]), (1, vec![3, 1])] {
+        let mut leader = Leader::new(member::two(), [u64::MAX, needs]);
+        leader.silent = Some(NodeId(3));
+        leader.talk(entry());
+        let [appended, _] = leader.writes();
+        assert_eq!(appended, expected);
+    }
+}
+
 /// Builds an input that makes the leader write an entry slightly larger than `bytes`.
 fn long_entry(bytes: usize) -> Input {
     set_source(SourceDefinition {

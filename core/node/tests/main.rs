@@ -3,6 +3,7 @@
 mod addresses;
 mod bounds;
 mod cluster;
+mod deferred_append;
 mod disconnected_replicas;
 mod dump_by_position;
 mod dump_seek;

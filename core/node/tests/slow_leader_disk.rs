@@ -1,7 +1,7 @@
 //! Tests what a leader acknowledges to the source while its own disk is stalled.
 
 use kingbus_api::facts::SourceFacts;
-use kingbus_base::types::Epoch;
+use kingbus_base::types::{Epoch, TICK_MS};
 use kingbus_binlog::gtid::{Gtid, GtidSet, Tsid, Uuid};
 use kingbus_failover::mysql::{Observation, VisitResult};
 use kingbus_failover::{Request, Switchover, Task, TaskResult};
@@ -35,7 +35,10 @@ pub(crate) fn serving_cluster() -> Cluster {
 impl Following {
     /// Creates a cluster that has stored the header of the first file.
     pub(crate) fn new() -> Following {
-        let mut cluster = Cluster::founded();
+        Following::on(Cluster::founded())
+    }
+
+    pub(crate) fn on(mut cluster: Cluster) -> Following {
         let (leader, _) = cluster.roles();
         let (token, definition) = (1, Some(upstream::definition("db1", Start::Earliest)));
         cluster.ask(leader, AdminInput::SetSource { token, definition });
@@ -58,6 +61,8 @@ impl Following {
                 body,
             }),
         );
+        // The slower follower gets its batch, and the cluster becomes idle.
+        cluster.wait(2 * TICK_MS);
         let mut following = Following {
             cluster,
             leader,
@@ -139,7 +144,7 @@ impl Following {
         self.cluster.wait(STEADY_MS + PURGED_GTIDS_GRACE_MS);
     }
 
-    fn machine(&mut self) -> &mut Machine {
+    pub(crate) fn machine(&mut self) -> &mut Machine {
         self.cluster
             .machines
             .get_mut(&self.leader)
@@ -180,7 +185,7 @@ impl Following {
 
     /// Returns the number of acknowledged chunks, asserting that each was acknowledged once and in
     /// order.
-    fn acknowledged(&mut self) -> u64 {
+    pub(crate) fn acknowledged(&mut self) -> u64 {
         let all = self.machine().for_source.iter();
         let all = all.filter_map(|effect| match effect {
             SourceEffect::Committed { seq, .. } => Some(*seq),

@@ -107,6 +107,8 @@ pub struct Process {
     pub confirmed_us: Option<u64>,
     /// The term and the tick of its last heartbeat.
     pub heartbeat: Option<(u64, u64)>,
+    /// The tick at which it last refused a pre-vote.
+    pub refused_pre_vote: Option<u64>,
     /// When its last `fdatasync` started.
     pub syncing_us: u64,
     /// The commit index in its log.

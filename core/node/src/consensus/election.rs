@@ -3,6 +3,7 @@
 
 use kingbus_base::types::NodeId;
 use kingbus_log::members::Role;
+use raft::StateRole;
 use raft::eraftpb::{Message, MessageType};
 use serde::Serialize;
 use tracing::debug;
@@ -114,6 +115,24 @@ impl Consensus {
         let (seed, id, spread) = (node.config.seed, node.config.id.0, self.election_spread);
         let timeout = election_timeout(seed, id, self.term(), spread);
         self.raft.raft.set_randomized_election_timeout(timeout);
+    }
+
+    /// Starts an election at the next tick if the candidate's log is too short to win without this node.
+    /// That is usual for a follower whose appends were deferred, and the cluster would otherwise wait for
+    /// the later of the two timeouts.
+    pub(super) fn campaign_instead_of(&mut self, node: &NodeState, pre_vote: &Message) {
+        let raft = &mut self.raft.raft;
+        let pair = [node.config.id, NodeId(pre_vote.from)];
+        if raft.state == StateRole::Follower
+            && raft.election_elapsed >= ELECTION_TICKS
+            && pre_vote.term > raft.term
+            && !raft
+                .raft_log
+                .is_up_to_date(pre_vote.index, pre_vote.log_term)
+            && node.members().is_quorum(&pair)
+        {
+            raft.election_elapsed = raft.randomized_election_timeout();
+        }
     }
 
     /// Passes a message to Raft. While a unanimous vote is required, votes are withheld until all

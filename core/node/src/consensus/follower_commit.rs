@@ -16,6 +16,7 @@ use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{Index, NodeId};
 use kingbus_log::state::meta::Change;
 use raft::StateRole;
+use raft::eraftpb::Message;
 use serde::Serialize;
 
 use super::Consensus;
@@ -31,6 +32,13 @@ pub(crate) struct DurableNotice {
     durable: Index,
     /// Followers that the leader has not notified yet.
     deferred: Vec<NodeId>,
+}
+
+impl DurableNotice {
+    /// Drops a deferred notice, because the envelope of an append carries it.
+    pub(super) fn included_in(&mut self, append: &Message) {
+        self.deferred.retain(|id| id.0 != append.to);
+    }
 }
 
 impl Consensus {
@@ -63,7 +71,10 @@ impl ReplicationHandler<'_> {
     /// if possible.
     pub(super) fn advance_commit(&mut self) {
         match self.consensus.raft.raft.state {
-            StateRole::Leader => self.announce_progress(),
+            StateRole::Leader => {
+                self.choose_deferred_follower();
+                self.announce_progress();
+            }
             StateRole::Follower => self.commit_with_leader(),
             StateRole::Candidate | StateRole::PreCandidate => {}
         }
@@ -134,7 +145,7 @@ impl ReplicationHandler<'_> {
     }
 
     /// Whether this leader forms a quorum with any one other member.
-    fn is_quorum_with_any_follower(&self) -> bool {
+    pub(super) fn is_quorum_with_any_follower(&self) -> bool {
         let own = self.node.config.id;
         let mut others = self.node.members().iter().filter(|member| member.id != own);
         others.all(|member| self.are_quorum(own, member.id))

@@ -5,6 +5,7 @@
 
 mod conf_change;
 mod debug_log;
+mod deferred_append;
 mod disk_stall;
 mod election;
 pub mod envelope;

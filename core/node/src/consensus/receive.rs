@@ -60,6 +60,9 @@ impl ReplicationHandler<'_> {
             if is_from_follower && kind == MessageType::MsgAppendResponse {
                 self.replication.in_flight.answered(from, &message);
             }
+            if kind == MessageType::MsgRequestPreVote {
+                self.consensus.campaign_instead_of(self.node, &message);
+            }
             let append = kind == MessageType::MsgAppend;
             let empty = append && message.entries.is_empty();
             let commit = self.consensus.commit();
@@ -89,5 +92,8 @@ impl ReplicationHandler<'_> {
         self.replication.throttle.drop_queued(peer);
         self.replication.in_flight.dropped(peer, self.node.now);
         self.consensus.raft.report_unreachable(peer.0);
+        if self.replication.deferred.relies_on(peer) {
+            self.stop_deferring();
+        }
     }
 }

@@ -15,6 +15,7 @@ use raft::eraftpb::Message;
 use raft::{ReadState, Ready};
 use serde::Serialize;
 
+use super::deferred_append::DeferredAppend;
 use super::disk_stall::{Stall, take_heartbeats};
 use super::follower_commit::DurableNotice;
 use super::in_flight::InFlight;
@@ -40,6 +41,7 @@ pub(crate) struct Replication {
     pub(super) commit_written: u64,
     pub(super) stall: Option<Stall>,
     pub(super) notice: DurableNotice,
+    pub(super) deferred: DeferredAppend,
     pub(super) throttle: LearnerThrottle,
     pub(super) snapshots: Snapshots,
     pub(super) in_flight: InFlight,
@@ -117,6 +119,7 @@ impl Replication {
             commit_written: recovered.commit.0,
             stall: None,
             notice: DurableNotice::default(),
+            deferred: DeferredAppend::default(),
             throttle: LearnerThrottle::default(),
             snapshots: Snapshots::default(),
             in_flight: InFlight::default(),
@@ -140,6 +143,11 @@ impl Replication {
     /// Returns the number of messages that are queued for learners.
     pub(crate) fn throttled_messages(&self) -> usize {
         self.throttle.waiting()
+    }
+
+    /// Returns the size of the entries that are waiting to be sent to the slower follower.
+    pub(crate) fn deferred_bytes(&self) -> usize {
+        self.deferred.bytes()
     }
 
     pub(crate) fn links(&self) -> &SlowLinks {

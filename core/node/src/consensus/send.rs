@@ -104,7 +104,9 @@ impl ReplicationHandler<'_> {
             )
         });
         for message in messages {
-            if let Some(message) = self.throttle(message) {
+            if let Some(message) = self.throttle(message)
+                && let Some(message) = self.defer(message)
+            {
                 self.send_now(message);
             }
         }
@@ -116,6 +118,7 @@ impl ReplicationHandler<'_> {
         }
         if message.msg_type == MessageType::MsgAppend {
             self.replication.in_flight.sent(&message);
+            self.replication.notice.included_in(&message);
         }
         let mut next = Some(message);
         while let Some(mut message) = next {

@@ -10,9 +10,9 @@ use kingbus_source::UNCOMMITTED_BYTES_MAX;
 
 use super::Node;
 use crate::config::{
-    AHEAD_BYTES_MAX, BARRIERS_MAX, CURSOR_ROWS_MAX, DUMPS_MAX, EFFECTS_MAX, FETCHES_MAX,
-    INFLIGHT_MESSAGES_MAX, PENDING_MAX, PURGE_READS_MAX, REPLICA_CREDIT_BYTES, REQUESTS_MAX,
-    TERMS_MAX, UNAPPLIED_ENTRIES_MAX, UNINDEXED_BYTES_MAX,
+    AHEAD_BYTES_MAX, BARRIERS_MAX, CURSOR_ROWS_MAX, DEFERRED_BYTES_MAX, DUMPS_MAX, EFFECTS_MAX,
+    FETCHES_MAX, INFLIGHT_MESSAGES_MAX, PENDING_MAX, PURGE_READS_MAX, REPLICA_CREDIT_BYTES,
+    REQUESTS_MAX, TERMS_MAX, UNAPPLIED_ENTRIES_MAX, UNINDEXED_BYTES_MAX,
 };
 use crate::consensus::envelope::MESSAGE_ENTRIES_MAX;
 use crate::consensus::{FETCH_ROWS_MAX, MESSAGE_BYTES_MAX};
@@ -44,13 +44,13 @@ impl Bound {
 impl Node {
     /// Returns the usage of all queues and buffers. Call it right after an input, before polling
     /// the effects.
-    pub fn bounds(&self) -> [Bound; 34] {
+    pub fn bounds(&self) -> [Bound; 35] {
         let log = self.consensus.log();
         let (applied, last) = (self.state.applied.index.0, log.last().0);
 
         let dumps = self.readers.replicas.dumps();
         let usage = self.readers.replicas.usage();
-        let list: [(&'static str, usize, usize); 34] = [
+        let list: [(&'static str, usize, usize); 35] = [
             (
                 "effects of one input",
                 self.out.len(),
@@ -146,6 +146,11 @@ impl Node {
                 "messages that learners wait for",
                 self.replication.throttled_messages(),
                 MEMBERS_MAX * 2 * INFLIGHT_MESSAGES_MAX,
+            ),
+            (
+                "bytes deferred for the slower follower",
+                self.replication.deferred_bytes(),
+                DEFERRED_BYTES_MAX,
             ),
             (
                 "watched MySQL servers",

@@ -167,6 +167,8 @@ impl Node {
             self.consensus.tick();
         }
         self.replication_handler().step_down_if_blocked();
+        // Before the commit notices, because the batch includes one.
+        self.replication_handler().tick_deferred_append();
         // Deferred commit notices are small and go out ahead of the learners' bulk traffic.
         self.replication_handler().announce_deferred();
         self.replication_handler().send_throttled();

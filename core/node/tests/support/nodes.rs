@@ -28,6 +28,8 @@ pub(crate) struct Machine {
     pub events: Vec<Event>,
     /// The encoded control messages that it has sent.
     pub control_messages: Vec<Vec<u8>>,
+    /// The number of writes that it has asked to be synced.
+    pub syncs: u64,
     /// Set while its disk is stalled: the last pending write.
     pub unanswered: Option<u64>,
 }
@@ -86,6 +88,7 @@ impl Cluster {
             for_source: Vec::new(),
             events: Vec::new(),
             control_messages: Vec::new(),
+            syncs: 0,
             unanswered: None,
         };
         self.machines.insert(id, machine);
@@ -206,6 +209,7 @@ impl Machine {
                 let file = self.segments.entry(segment).or_default();
                 file.resize(offset as usize, 0);
                 file.extend(parts.concat());
+                self.syncs += u64::from(sync);
                 if let Some(last) = self.unanswered.as_mut().filter(|_| sync) {
                     *last = seq;
                     return None;

@@ -123,6 +123,12 @@ fn check_message(env: &mut Env<'_>, node: usize, envelope: &Envelope) -> Verdict
     match kind {
         MessageType::MsgAppend | MessageType::MsgHeartbeat => {
             probe_leader(env, node, term);
+            // Entries that are sent late for another reason are read from the log.
+            let fresh = message
+                .entries
+                .iter()
+                .filter(|one| entry_span(one).is_none());
+            env.probes.hit_if(fresh.count() > 1, "appends_merged");
             let process = &mut env.nodes[node].process;
             process.heartbeat = Some((term, process.ticks));
             let first = env.oracles.leads(node, term)?;
@@ -148,6 +154,13 @@ fn check_message(env: &mut Env<'_>, node: usize, envelope: &Envelope) -> Verdict
             let members = env.oracles.members.last();
             let outside = members.get(envelope.from).is_none();
             env.probes.hit_if(outside, "outside_node_asks_for_votes");
+            let process = &env.nodes[node].process;
+            let is_instead = process.refused_pre_vote.map(|tick| tick + 1) == Some(process.ticks);
+            env.probes.hit_if(is_instead, "campaigned_instead");
+        }
+        MessageType::MsgRequestPreVoteResponse if message.reject => {
+            let process = &mut env.nodes[node].process;
+            process.refused_pre_vote = Some(process.ticks);
         }
         MessageType::MsgAppendResponse if !message.reject && !env.nodes[node].disk.lies => {
             let index = Index(message.index);
