@@ -5,6 +5,7 @@ mod dry_run;
 mod integrity;
 mod lag;
 mod loss;
+mod operation;
 mod recovery;
 mod reports;
 
