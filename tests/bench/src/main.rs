@@ -12,6 +12,7 @@ mod commits;
 mod compare;
 mod compressed;
 mod cpu_baseline;
+mod crashes;
 mod encryption;
 mod failover;
 mod fanout;
@@ -68,7 +69,7 @@ struct Arguments {
     /// fanout-mariadb), fanout-tls (or
     /// fanout-tls-small, fanout-tls-large), compressed (or compressed-small, compressed-large), latency,
     /// turn-latency-tls, watched, commits, huge, tib, changes, archive (or archive-transfer, archive-cost,
-    /// archive-restore), scrub (or scrub-writes, scrub-small, scrub-large), failover, succession,
+    /// archive-restore), scrub (or scrub-writes, scrub-small, scrub-large), failover, crashes, succession,
     /// cdc (or cdc-snapshot, cdc-tables, cdc-sink, cdc-repair, cdc-undo, cdc-apply, cdc-history,
     /// cdc-schema),
     /// application (or application-local, application-distant),
@@ -103,7 +104,7 @@ struct Arguments {
 }
 
 /// The benchmark parts, in execution order.
-const PARTS: [&str; 51] = [
+const PARTS: [&str; 52] = [
     "limits",
     "small",
     "large",
@@ -140,6 +141,7 @@ const PARTS: [&str; 51] = [
     "scrub-small",
     "scrub-large",
     "failover",
+    "crashes",
     "succession",
     "switchover",
     "compare",
@@ -304,6 +306,7 @@ fn run(part: &str, arguments: &Arguments, figures: &mut Results) {
         "scrub-small" => scrub::reads(arguments, figures, Size::Small),
         "scrub-large" => scrub::reads(arguments, figures, Size::Large),
         "failover" => failover::failover(arguments, figures),
+        "crashes" => crashes::run(arguments, figures),
         "succession" => source_changes::failover(arguments, figures),
         "switchover" => source_changes::switchover(arguments, figures),
         "compare" => row_comparison::run(arguments, figures),
