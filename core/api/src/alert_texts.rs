@@ -243,7 +243,8 @@ impl Kind {
                 "source-does-not-wait",
                 Warning,
                 "Commits return before kingbus has stored them, so they can be lost if the source dies.",
-                "Run `kingbus source enable-semi-sync` if semi-sync is off. After a semi-sync timeout, \
+                "Run `kingbus source enable-semi-sync` if semi-sync is off, or `kingbus source set \
+                 --no-semi-sync` if that is intended. After a semi-sync timeout, \
                  MySQL replicates asynchronously until kingbus has caught up. If another tool \
                  relies on a semi-sync standby for its failover, kingbus must not acknowledge.",
             ),

@@ -89,6 +89,14 @@ fn first_commit_that_waits_shows_that_semi_sync_was_enabled() {
 }
 
 #[test]
+fn semi_sync_that_was_never_enabled_raises_no_alert() {
+    let mut alone = streaming(source(Some(false)));
+    let epoch = alone.epoch;
+    probe(&mut alone, epoch, source(Some(false)));
+    assert_eq!(alerts(&mut alone), [""; 0]);
+}
+
+#[test]
 fn pause_blocks_commits_until_semi_sync_is_disabled() {
     let mut alone = streaming(source(Some(true)));
     assert_eq!(alone.full_status().source.commits, Commits::Quorum);

@@ -24,6 +24,8 @@ struct Stage {
     login_failure: Option<Failure>,
     /// The server that new spares reach.
     spare_server: Uuid,
+    /// What new connections find.
+    semi_sync_enabled: Option<bool>,
     /// The answer to a check, or `None` if the source is frozen.
     is_lease_free: Option<bool>,
     /// The open spares, each with its node.
@@ -38,6 +40,7 @@ impl Stage {
             cluster: Cluster::founded(),
             login_failure: None,
             spare_server,
+            semi_sync_enabled: Some(true),
             is_lease_free: Some(true),
             spares: BTreeSet::new(),
             dump: None,
@@ -94,7 +97,8 @@ impl Stage {
                     return Some(SourceInput::Failed { epoch, failure });
                 }
                 let facts = SourceFacts {
-                    semi_sync_enabled: Some(true),
+                    semi_sync: self.semi_sync_enabled.is_some(),
+                    semi_sync_enabled: self.semi_sync_enabled,
                     ..upstream::empty(UUID)
                 };
                 Some(SourceInput::Established { epoch, facts })
@@ -231,4 +235,27 @@ fn spares_that_reach_another_server_raise_an_alert() {
     stage.spare_server = UUID;
     stage.wait(13_000);
     assert_eq!(stage.alert("no-spare-connection"), None);
+}
+
+#[test]
+fn source_that_restarts_without_semi_sync_is_reported_by_each_leader() {
+    const ALERT: &str = "source-does-not-wait";
+    // Disabled, or without the plugin.
+    for semi_sync_enabled in [Some(false), None] {
+        let mut stage = Stage::start(UUID);
+        stage.semi_sync_enabled = semi_sync_enabled;
+        stage.cut_dump(6_000).expect("a new dump");
+        assert!(stage.alert(ALERT).is_some());
+
+        let (leader, follower) = stage.cluster.roles();
+        let transfer = AdminInput::TransferLeadership { token: 2 };
+        stage.cluster.tell(follower, Input::Admin(transfer));
+        stage.wait(6_000);
+        assert_ne!(stage.cluster.roles().0, leader);
+        assert!(stage.alert(ALERT).is_some());
+
+        stage.semi_sync_enabled = Some(true);
+        stage.cut_dump(6_000).expect("a new dump");
+        assert_eq!(stage.alert(ALERT), None);
+    }
 }

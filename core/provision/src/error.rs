@@ -117,7 +117,7 @@ pub enum Problem {
     )]
     UnsafeStatementsUnknown,
 
-    #[error("has no semi-sync plugin. Run `kingbus source prepare` first.")]
+    #[error("has no semi-sync plugin. Run `kingbus source prepare --host HOST` first.")]
     NoSemiSyncPlugin,
     #[error(
         "does not have kingbus as a semi-sync replica, so its commits would block. Check `kingbus status`. \

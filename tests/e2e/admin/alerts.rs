@@ -105,7 +105,7 @@ fn disabled_semi_sync_raises_an_alert() {
     let source = versions.start_source(&scratch, &[SEMI_SYNC]);
     source.semi_sync_on();
     let port = source.port();
-    let stage = Topology::with(scratch, cluster, source, port);
+    let mut stage = Topology::with(scratch, cluster, source, port);
     let commit = |name: &str| stage.source.run(&[&format!("CREATE DATABASE {name}")]);
     commit("first");
     wait::until("the source waits", || {
@@ -131,4 +131,23 @@ fn disabled_semi_sync_raises_an_alert() {
         commit(&format!("d{number}"));
         alerts(&stage.cluster, 0)?.is_empty().then_some(())
     });
+
+    // The setting was not persisted.
+    stage.source.stop();
+    stage.source.resume();
+    let node = &stage.cluster.nodes[0];
+    wait::until("the alert is raised after a restart", || {
+        let found = alerts(&stage.cluster, 0)?;
+        (found == [("source-does-not-wait".to_owned(), None)]).then_some(())
+    });
+    node.eventually(&["source", "set", "--no-semi-sync"]);
+    stage.cluster.wait_source("streaming");
+    wait::until("asynchronous replication is accepted", || {
+        alerts(&stage.cluster, 0)?.is_empty().then_some(())
+    });
+
+    let node = &mut stage.cluster.nodes[0];
+    node.kill();
+    let (text, done) = node.command(&["source", "disable-semi-sync"], None);
+    assert!(!done && text.contains("_source_enabled = OFF`"), "{text}");
 }

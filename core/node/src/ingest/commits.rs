@@ -1,5 +1,6 @@
 //! Tracks whether the source's commits wait for an acknowledgement, and whether they get it.
 
+use kingbus_api::alert::{Alert, Kind};
 use kingbus_api::facts::SourceFacts;
 use kingbus_api::states::{Commits, SourceState};
 use kingbus_api::status::SourceStatus;
@@ -18,6 +19,8 @@ use crate::state::NodeState;
 #[derive(Debug, Default, Serialize)]
 pub(super) struct SemiSyncWatch {
     pub(super) is_enabled: Option<bool>,
+    /// Whether it is disabled, and was enabled earlier. Unlike the rest, this outlasts a connection.
+    is_turned_off: bool,
     /// Whether the source had the plugin when the current connection was made.
     had_plugin: bool,
     /// The source's own transactions that were committing at the latest probe.
@@ -37,8 +40,10 @@ const REGAIN_QUORUM: &str = "Check the other nodes, which may still have a quoru
 
 impl SemiSyncWatch {
     pub(super) fn connected(&mut self, facts: &SourceFacts) {
+        self.record_setting(facts);
         *self = SemiSyncWatch {
-            is_enabled: Some(facts.semi_sync_enabled == Some(true)),
+            is_enabled: self.is_enabled,
+            is_turned_off: self.is_turned_off,
             had_plugin: facts.semi_sync_enabled.is_some(),
             ..SemiSyncWatch::default()
         };
@@ -49,7 +54,24 @@ impl SemiSyncWatch {
         let committing = facts.owned.of_uuid(facts.server_uuid);
         self.has_rivals = facts.has_spare_acknowledgements;
         self.is_stuck = is_enabled && committing.intersects(&self.committing);
-        (self.is_enabled, self.committing) = (Some(is_enabled), committing);
+        self.committing = committing;
+        self.record_setting(facts);
+    }
+
+    /// Records that a commit has waited for an acknowledgement.
+    pub(super) fn commit_waited(&mut self) {
+        if self.is_enabled.is_some() {
+            self.is_enabled = Some(true);
+            self.is_turned_off = false;
+        }
+    }
+
+    fn record_setting(&mut self, facts: &SourceFacts) {
+        let was_enabled = self.is_enabled == Some(true) || self.is_turned_off;
+        // A missing setting means a missing plugin, unless the source has accepted a semi-sync replica.
+        let may_be_enabled = facts.semi_sync_enabled.unwrap_or(facts.semi_sync);
+        self.is_turned_off = was_enabled && !may_be_enabled;
+        self.is_enabled = Some(facts.semi_sync_enabled == Some(true));
     }
 
     /// Whether the plugin was loaded after the connection was made, which it then does not cover.
@@ -60,9 +82,20 @@ impl SemiSyncWatch {
 
 impl Ingest {
     /// Adopts what the leader knows, for the status and for when there is no leader.
-    pub(crate) fn leader_reported(&mut self, source: &SourceStatus) {
+    pub(crate) fn leader_reported(&mut self, source: &SourceStatus, alerts: &[Alert]) {
         self.watch.reported = source.commits;
         self.watch.is_enabled = source.semi_sync_enabled;
+        self.watch.is_turned_off = source.semi_sync_enabled == Some(false)
+            && alerts.iter().any(|one| one.kind == Kind::SourceDoesNotWait);
+    }
+
+    /// Whether semi-sync has been disabled although kingbus is meant to acknowledge, for example by a
+    /// restart of the source. With candidates, the reconciler reports that.
+    pub(super) fn is_semi_sync_turned_off(&self, node: &NodeState) -> bool {
+        let catalog = &node.applied.catalog;
+        self.watch.is_turned_off
+            && catalog.source.as_ref().is_some_and(|one| one.semi_sync)
+            && catalog.failover_state.candidates.is_empty()
     }
 
     pub(crate) fn commits(&self, node: &NodeState, consensus: &Consensus) -> Commits {
@@ -129,7 +162,10 @@ impl Ingest {
                      no quorum. {REGAIN_QUORUM}"
                 ));
             }
-            (Commits::Blocked, _) if !has_leader => format!("node {id} has no quorum. {REGAIN_QUORUM}"),
+            (Commits::Blocked, _) if !has_leader => format!(
+                "node {id} has no quorum, and cannot see whether semi-sync has been disabled since. \
+                 {REGAIN_QUORUM}"
+            ),
             (Commits::Blocked, _) if !consensus.is_leader() => return None,
             (Commits::Blocked, SourceState::Paused) => "replication is paused. Run `kingbus source \
                 resume`".to_owned(),

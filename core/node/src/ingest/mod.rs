@@ -298,7 +298,9 @@ impl IngestHandler<'_> {
             SourceInput::Waits { epoch, waits } if self.ingest.is_current(epoch) => {
                 self.ingest.waits = Some(waits);
                 // The next probe would show this too, but seconds later.
-                self.ingest.watch.is_enabled = self.ingest.watch.is_enabled.map(|is| is || waits);
+                if waits {
+                    self.ingest.watch.commit_waited();
+                }
             }
             SourceInput::Chunk { epoch, seq, body } if self.ingest.is_current(epoch) => {
                 self.ingest.queue.push_back((seq, body));

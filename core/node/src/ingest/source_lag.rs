@@ -109,6 +109,9 @@ impl Ingest {
                                 acknowledgements"
             );
             all.push((Kind::SourceDoesNotWait, text));
+        } else if self.is_semi_sync_turned_off(node) {
+            let text = format!("Semi-sync is no longer enabled on the source {address}");
+            all.push((Kind::SourceDoesNotWait, text));
         } else if self.semi_sync && self.watch.has_rivals && !promotes(node) {
             let text = format!("Source {address}: {RISK} {}", REMEDY.trim_end_matches('.'));
             all.push((Kind::SourceDoesNotWait, text));

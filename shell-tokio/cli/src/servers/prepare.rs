@@ -15,12 +15,18 @@ use super::provision_world::ProvisionWorld;
 use super::{MYSQL_PORT, run, server};
 use crate::client::local_node;
 use crate::client::node_args::NodeArgs;
+use crate::client::note;
 use crate::option_files::{prompt, secret};
 use crate::terminal::confirm::ConfirmArgs;
 use crate::terminal::output::{Incomplete, message};
 
 const ACCOUNT: &str = "kingbus";
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The command needs a quorum, and the lack of one is the usual reason to run it.
+const UNBLOCK_BY_HAND: &str = "To unblock commits without kingbus, run `SET GLOBAL \
+    rpl_semi_sync_source_enabled = OFF` on the source. MariaDB and MySQL's older plugin call it \
+    rpl_semi_sync_master_enabled.";
 
 #[derive(Debug, Args)]
 pub(crate) struct PrepareArgs {
@@ -136,7 +142,11 @@ impl PrepareArgs {
 impl SemiSyncArgs {
     pub(crate) fn run(self, is_on: bool) -> Result<()> {
         let mut world = ProvisionWorld::new(self.login.connections()?, Some(self.node.client()?));
-        if !run(&Procedure::SemiSync(is_on), &mut world, &self.confirm)? {
+        let outcome = run(&Procedure::SemiSync(is_on), &mut world, &self.confirm);
+        if outcome.is_err() && !is_on {
+            note(UNBLOCK_BY_HAND);
+        }
+        if !outcome? {
             return Ok(());
         }
         message(if is_on {

@@ -37,7 +37,11 @@ pub fn write(event: &Event) {
             SourceState::Streaming => {
                 let address = address.as_deref().unwrap_or_default();
                 let version = version.as_deref().unwrap_or("?");
-                let semi_sync = if *semi_sync { ", semi-synchronous" } else { "" };
+                let semi_sync = if *semi_sync {
+                    ", with the semi-sync plugin"
+                } else {
+                    ""
+                };
                 info!("source {address} is streaming (version {version}{semi_sync})");
             }
             SourceState::Unconfigured => info!("no source is configured"),
