@@ -20,7 +20,8 @@ impl Kind {
                 Warning,
                 "The cluster has lost redundancy, and needs a quorum of voters to run.",
                 "Check that the host and `kingbus serve` are running, and that the other nodes can reach \
-                 its address. If the node is permanently lost, replace it with `kingbus members replace`.",
+                 its address. If it runs with an empty data directory, run `kingbus members rejoin` on it. \
+                 If the node is permanently lost, replace it with `kingbus members replace`.",
             ),
             Kind::CommitsBlocked => (
                 "commits-blocked",

@@ -12,6 +12,7 @@ mod events;
 mod failover;
 mod follower_acks;
 mod health;
+mod joining;
 mod leader;
 mod lost_protection;
 mod recording;

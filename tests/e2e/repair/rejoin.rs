@@ -4,6 +4,7 @@ use std::fs;
 
 use kingbus_harness::kingbus::{Cluster, Node};
 use kingbus_harness::scratch::Scratch;
+use kingbus_harness::scripted_source::ScriptedSource;
 use kingbus_harness::wait::{self, seconds};
 
 use super::{assert_segments_intact, insert, stage};
@@ -65,4 +66,36 @@ fn a_replaced_disk_rejoins_by_command_and_then_automatically() {
     cluster.nodes[0].kill();
     insert(&cluster, &source, 12);
     assert_segments_intact(&scratch, &source, &mut cluster);
+}
+
+#[test]
+fn rejoining_node_is_reported_as_catching_up() {
+    let scratch = Scratch::new("rejoin-slowly");
+    let mut cluster = Cluster::prepare(&scratch, 3, false);
+    for node in &cluster.nodes {
+        node.configure("join_bytes_per_second = \"1MiB\"");
+    }
+    cluster.start_all();
+    let source = ScriptedSource::start();
+    cluster.put_source(&source.settings());
+    // The catch-up takes a minute, because a lag of more than 1,000 entries is throttled.
+    source.write(15_000);
+    for _ in 0..1_100 {
+        source.commit();
+    }
+
+    replace_disk(&mut cluster.nodes[1]);
+    cluster.nodes[1].eventually(&["members", "rejoin"]);
+    let is_catching_up = |node: &Node| {
+        let alerts = node.alerts()?;
+        let is_named = alerts.contains(&("not-serving".to_owned(), Some(1002)));
+        let mut names = alerts.iter().map(|(name, _)| name);
+        let is_missed = names.any(|name| name == "node-unreachable" || name == "not-a-member");
+        (is_named && !is_missed).then_some(())
+    };
+    for node in &cluster.nodes {
+        wait::until("only its catch-up is reported", || is_catching_up(node));
+    }
+    let log = cluster.nodes[1].log();
+    assert!(!log.contains("cannot reach node 2 "), "{log}");
 }

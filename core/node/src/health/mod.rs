@@ -16,8 +16,9 @@ pub(crate) mod replica_roster;
 pub(crate) mod round_trip;
 pub(crate) mod settings;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
 use kingbus_api::alert::{Alert, Kind};
 use kingbus_api::failover::FailoverStatus;
 use kingbus_api::report::{NodeReport, ReplicaReport, Report};
@@ -27,6 +28,7 @@ use kingbus_api::status::SourceStatus;
 use kingbus_base::types::{NodeId, TICK_MS, Tick};
 use kingbus_base::version::Version;
 use kingbus_failover::Replica;
+use kingbus_log::members::MEMBERS_MAX;
 use serde::{Deserialize, Serialize};
 
 use self::growth::Growth;
@@ -118,6 +120,8 @@ pub(crate) struct Health {
     /// Each member's last report and when it arrived, or when the member was added if it has not
     /// reported yet.
     reports: BTreeMap<NodeId, (Tick, Option<Report>)>,
+    /// The nodes that have reported since the last health tick although they are not tracked.
+    untracked: BTreeSet<NodeId>,
     /// This node's alert conditions, each with its start time and text.
     conditions: BTreeMap<(Kind, String), (Tick, String)>,
     growth: Growth,
@@ -259,6 +263,7 @@ impl Health {
     /// Starts and stops tracking nodes to match the membership. Returns whether this node exchanges
     /// reports: a non-member does not, and the first cluster version has none.
     pub(crate) fn track_members(&mut self, node: &NodeState, role: NodeRole) -> bool {
+        self.untracked.clear();
         if node.applied.cluster_version < Version::SECOND || role == NodeRole::Outside {
             self.reports.clear();
             return false;
@@ -279,8 +284,33 @@ impl Health {
         consensus: &Consensus,
         peers: &Peers,
         out: &mut Effects,
+        report: Report,
+    ) {
+        let payload = self.encode_report(node, report);
+        peers.send_encoded(node, consensus, out, payload, self.reports.keys().copied());
+    }
+
+    /// Sends the report of a node that is still joining. Its membership is out of date, so it tracks no
+    /// one, and answers the nodes that report to it.
+    pub(crate) fn answer_reports(
+        &mut self,
+        node: &NodeState,
+        consensus: &Consensus,
+        peers: &Peers,
+        out: &mut Effects,
         mut report: Report,
     ) {
+        self.reports.clear();
+        let members = std::mem::take(&mut self.untracked);
+        // It must not be promoted before it knows that it is a member.
+        report.checked = false;
+        if node.applied.cluster_version >= Version::SECOND {
+            let payload = self.encode_report(node, report);
+            peers.send_encoded(node, consensus, out, payload, members);
+        }
+    }
+
+    fn encode_report(&self, node: &NodeState, mut report: Report) -> Bytes {
         // An older node would drop the whole report because of one alert that it does not know.
         report
             .alerts
@@ -300,14 +330,7 @@ impl Health {
             .encode()
             .to_vec();
         payload.extend(trailer);
-        let members = node.members().iter().map(|member| member.id);
-        peers.send_encoded(
-            node,
-            consensus,
-            out,
-            payload.into(),
-            members.filter(|id| *id != node.config.id),
-        );
+        payload.into()
     }
 
     /// Estimates the seconds until the log has grown by `bytes`.
@@ -342,6 +365,9 @@ impl Health {
         ping: &Ping,
     ) -> bool {
         let Some(last) = self.reports.get_mut(&from) else {
+            if self.untracked.len() < MEMBERS_MAX {
+                self.untracked.insert(from);
+            }
             return false;
         };
         *last = (node.now, Some(report));

@@ -9,7 +9,7 @@ pub mod replacement;
 pub mod stop_check;
 
 use kingbus_api::states::NodeRole;
-use kingbus_base::types::{Index, NodeId};
+use kingbus_base::types::{Index, NodeId, Tick};
 use kingbus_log::members::Role;
 use serde::Serialize;
 
@@ -24,6 +24,9 @@ use crate::io::Effect;
 use crate::peers::Peers;
 use crate::state::{Effects, NodeState};
 
+/// A node that has not applied its own addition counts as a member for this long after a leader's message.
+const JOINING_MS: u64 = 10_000;
+
 /// This node's state for membership changes.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct Membership {
@@ -37,6 +40,10 @@ pub(crate) struct Membership {
     removed: bool,
     /// The last leader that contacted this node, and its commit index.
     leader_commit: (NodeId, Index),
+    /// When that was.
+    confirmed_at: Option<Tick>,
+    /// Whether the applied membership has included this node since it started.
+    has_been_member: bool,
     /// The request for the change in progress.
     pending: Option<PendingChange>,
     /// Whether an operator has asked this node to rejoin under a new node ID.
@@ -80,9 +87,20 @@ impl Membership {
     }
 
     /// Records contact with a leader, which contacts only its members.
-    pub(crate) fn confirm(&mut self, leader: NodeId, commit: Index) {
+    pub(crate) fn confirm(&mut self, node: &NodeState, leader: NodeId, commit: Index) {
         self.leader_commit = (leader, commit);
+        self.confirmed_at = Some(node.now);
         self.removed = false;
+    }
+
+    /// Whether this node has been added, and is still catching up with the entry that says so.
+    pub(crate) fn is_joining(&self, node: &NodeState) -> bool {
+        !self.has_been_member
+            && !self.removed
+            && node.members().get(node.config.id).is_none()
+            && self
+                .confirmed_at
+                .is_some_and(|at| node.ms_since(at) <= JOINING_MS)
     }
 
     /// Records a leader's notice that this node is not a member, unless that leader is out of date.
@@ -94,6 +112,7 @@ impl Membership {
     pub(crate) fn publish_members(&mut self, node: &NodeState, out: &mut Effects) -> bool {
         let has_changed = std::mem::take(&mut self.unpublished);
         if has_changed {
+            self.has_been_member |= node.applied.members.get(node.config.id).is_some();
             out.push_back(Effect::Members(node.members().clone()));
         }
         has_changed
@@ -106,6 +125,7 @@ impl Membership {
             _ if self.removed => NodeRole::Outside,
             RaftRole::Leader => NodeRole::Leader,
             RaftRole::Follower => match node.members().get(node.config.id) {
+                None if self.is_joining(node) => NodeRole::Learner,
                 None => NodeRole::Outside,
                 Some(member) if member.role == Role::Learner && !member.outgoing => {
                     NodeRole::Learner

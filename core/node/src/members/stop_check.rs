@@ -43,7 +43,9 @@ impl StopCheck {
 
     /// Judges a status that was requested `elapsed_ms` after the check began.
     pub fn judge(self, status: &Status, elapsed_ms: u64) -> Result<(), Blocker> {
-        if matches!(status.role, NodeRole::Corrupt | NodeRole::Outside) {
+        // A node that is still joining has only a former membership, and no vote.
+        let is_listed = status.members.iter().any(|one| one.node == status.node);
+        if !is_listed || matches!(status.role, NodeRole::Corrupt | NodeRole::Outside) {
             return Ok(());
         }
         // A membership change needs a quorum of both the new and the old voters.

@@ -231,6 +231,12 @@ impl Node {
             .health
             .update_roster(&self.state, has_leader, &report.replicas);
         self.failover.set_replicas(replicas);
+        if self.membership.is_joining(&self.state) {
+            let (node, out) = (&self.state, &mut self.out);
+            return self
+                .health
+                .answer_reports(node, &self.consensus, &self.peers, out, report);
+        }
         if !self.health.track_members(&self.state, role) {
             return;
         }

@@ -39,7 +39,7 @@ impl Node {
         // Raft has adopted the sender's term by now, if it is the newer one.
         if is_from_leader && term == self.consensus.term() {
             self.membership
-                .confirm(envelope.from, envelope.leader_commit);
+                .confirm(&self.state, envelope.from, envelope.leader_commit);
             self.readers
                 .freshness
                 .record_leader_contact(&self.state, envelope.leader_commit);

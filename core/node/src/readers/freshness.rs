@@ -177,6 +177,9 @@ impl ServingHandler<'_> {
         if let Some(text) = self.maintenance.index_error(self.replication) {
             return Some(text);
         }
+        if self.membership.is_joining(self.node) {
+            return Some("this node is still joining the cluster".to_owned());
+        }
         if self.membership.is_removed() || self.node.members().get(self.node.config.id).is_none() {
             return Some("this node is not a member of the cluster".to_owned());
         }

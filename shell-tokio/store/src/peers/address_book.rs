@@ -109,11 +109,14 @@ impl AddressBook {
     /// Returns the connections to another node, and dials it if there are none.
     fn peer(&self, id: NodeId, stored_address: &str) -> Option<Arc<Peer>> {
         let own = &self.local.credentials;
-        if id == own.node || !self.local.configured.contains_key(&own.node) {
-            return None;
-        }
+        let own_address = self.local.configured.get(&own.node)?;
         let address = self.local.configured.get(&id);
         let address = address.map_or(stored_address, String::as_str);
+        // A node that has rejoined finds its former ID in the log.
+        let is_former_id = configured(id) == configured(own.node) && address == own_address;
+        if id == own.node || is_former_id {
+            return None;
+        }
         // The connections to a node that has moved look up its address when they reconnect.
         let has_moved = own.encryption.routes().has_moved(id);
         let known = [
