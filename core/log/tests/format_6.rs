@@ -14,8 +14,8 @@ use crate::released_formats::checkpoint;
 
 #[test]
 fn fields_follow_version_5_with_their_tags() {
-    let fields: &[u8] = b"\x09\x00\x03\x01\x01\x01a\x07\x02\x01\x01a\x07\x01\x03\x04\
-        \x05\x01\x01a\x07\x01\x01t\x06\x01\x01a\x07\x07\x01\x01a\x07\x01\x01u\x08\x01\x01a\x07";
+    let fields: &[u8] = b"\x0a\x00\x03\x01\x01\x01a\x07\x02\x01\x01a\x07\x01\x03\x04\
+        \x05\x01\x01a\x07\x01\x01t\x06\x01\x01a\x07\x07\x01\x01a\x07\x01\x01u\x08\x01\x01a\x07\x0b";
     let bytes = checkpoint(state()).encode();
     assert!(bytes.ends_with(&[fields, fields].concat()), "{bytes:?}");
     assert_eq!(Checkpoint::decode(&bytes), Ok(checkpoint(state())));
@@ -99,6 +99,7 @@ fn state() -> Applied {
             held_back: [server].into(),
             is_source_unconfirmed: true,
             is_role_unpersisted: true,
+            is_semi_sync_expected: true,
         };
     };
     let mut applied = released_format_5::state();

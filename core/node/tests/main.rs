@@ -15,6 +15,7 @@ mod health;
 mod joining;
 mod leader;
 mod lost_protection;
+mod lost_semi_sync;
 mod recording;
 mod retention;
 mod slow_leader_disk;

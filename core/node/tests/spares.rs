@@ -18,14 +18,14 @@ use crate::support::nodes::Cluster;
 use crate::support::upstream;
 
 /// Three nodes and a semi-sync source.
-struct Stage {
-    cluster: Cluster,
+pub(crate) struct Stage {
+    pub cluster: Cluster,
     /// How new logins fail.
     login_failure: Option<Failure>,
     /// The server that new spares reach.
     spare_server: Uuid,
     /// What new connections find.
-    semi_sync_enabled: Option<bool>,
+    pub semi_sync_enabled: Option<bool>,
     /// The answer to a check, or `None` if the source is frozen.
     is_lease_free: Option<bool>,
     /// The open spares, each with its node.
@@ -35,7 +35,7 @@ struct Stage {
 }
 
 impl Stage {
-    fn start(spare_server: Uuid) -> Stage {
+    pub(crate) fn start(spare_server: Uuid) -> Stage {
         let mut stage = Stage {
             cluster: Cluster::founded(),
             login_failure: None,
@@ -49,7 +49,7 @@ impl Stage {
         stage
     }
 
-    fn configure(&mut self, change: fn(&mut SourceDefinition)) {
+    pub(crate) fn configure(&mut self, change: fn(&mut SourceDefinition)) {
         let mut definition = upstream::definition("db1", Start::Earliest);
         change(&mut definition);
         let (leader, _) = self.cluster.roles();
@@ -63,7 +63,7 @@ impl Stage {
     }
 
     /// Ends the dump, and returns the node that has started another one within this time.
-    fn cut_dump(&mut self, ms: u64) -> Option<u64> {
+    pub(crate) fn cut_dump(&mut self, ms: u64) -> Option<u64> {
         let (node, epoch) = self.dump.take().expect("a dump");
         let failure = "the connection is lost".into();
         self.cluster
@@ -72,7 +72,7 @@ impl Stage {
         self.dump.map(|(node, _)| node)
     }
 
-    fn wait(&mut self, ms: u64) {
+    pub(crate) fn wait(&mut self, ms: u64) {
         for _ in 0..ms / 10 {
             self.cluster.wait(10);
             for node in 1..=3 {
@@ -132,7 +132,7 @@ impl Stage {
         }
     }
 
-    fn alert(&mut self, name: &str) -> Option<String> {
+    pub(crate) fn alert(&mut self, name: &str) -> Option<String> {
         let mut alerts = self.cluster.status(1).alerts.into_iter();
         alerts
             .find(|alert| alert.name == name)
@@ -235,27 +235,4 @@ fn spares_that_reach_another_server_raise_an_alert() {
     stage.spare_server = UUID;
     stage.wait(13_000);
     assert_eq!(stage.alert("no-spare-connection"), None);
-}
-
-#[test]
-fn source_that_restarts_without_semi_sync_is_reported_by_each_leader() {
-    const ALERT: &str = "source-does-not-wait";
-    // Disabled, or without the plugin.
-    for semi_sync_enabled in [Some(false), None] {
-        let mut stage = Stage::start(UUID);
-        stage.semi_sync_enabled = semi_sync_enabled;
-        stage.cut_dump(6_000).expect("a new dump");
-        assert!(stage.alert(ALERT).is_some());
-
-        let (leader, follower) = stage.cluster.roles();
-        let transfer = AdminInput::TransferLeadership { token: 2 };
-        stage.cluster.tell(follower, Input::Admin(transfer));
-        stage.wait(6_000);
-        assert_ne!(stage.cluster.roles().0, leader);
-        assert!(stage.alert(ALERT).is_some());
-
-        stage.semi_sync_enabled = Some(true);
-        stage.cut_dump(6_000).expect("a new dump");
-        assert_eq!(stage.alert(ALERT), None);
-    }
 }

@@ -3,8 +3,9 @@
 use kingbus_harness::alerts::{self, ALERT_DELAY_MAX};
 use kingbus_harness::kingbus::Cluster;
 use kingbus_harness::matrix::Versions;
-use kingbus_harness::mysqld::Version::{V5_7, V8_4};
+use kingbus_harness::mysqld::Version::{Maria10_11, V5_7, V8_4};
 use kingbus_harness::mysqld::{REPL, SEMI_SYNC};
+use kingbus_harness::operator::Operator;
 use kingbus_harness::scratch::Scratch;
 use kingbus_harness::topology::Topology;
 use kingbus_harness::wait;
@@ -150,4 +151,32 @@ fn disabled_semi_sync_raises_an_alert() {
     node.kill();
     let (text, done) = node.command(&["source", "disable-semi-sync"], None);
     assert!(!done && text.contains("_source_enabled = OFF`"), "{text}");
+}
+
+#[test]
+fn semi_sync_that_is_lost_while_no_node_runs_raises_an_alert() {
+    for version in [V8_4, Maria10_11] {
+        let scratch = Scratch::new("semi-sync-outage");
+        let mut cluster = Cluster::start(&scratch, 1);
+        let mut source = Versions::all(version).start_source(&scratch, &[SEMI_SYNC]);
+        cluster.follow(source.port(), "earliest");
+        cluster.wait_source("streaming");
+        source.semi_sync_on();
+        source.run(&["CREATE DATABASE protected"]);
+
+        cluster.nodes[0].kill();
+        source.stop();
+        source.resume();
+        cluster.nodes[0].start();
+        wait_alerts(&cluster, &[0], &[("source-does-not-wait", None)]);
+
+        Operator::of(&scratch, &cluster.nodes[0], version)
+            .run("source enable-semi-sync")
+            .expect(0, "Commits on the source wait for kingbus.");
+        wait_alerts(&cluster, &[0], &[]);
+        source.run(&["CREATE DATABASE protected_again"]);
+        wait::until("the source waits", || {
+            (cluster.nodes[0].status()?["source"]["waits"] == true).then_some(())
+        });
+    }
 }

@@ -326,6 +326,7 @@ impl Applied {
                     self.catalog.stood_down = None;
                 }
                 self.catalog.safeguards.source_configured(named.as_ref());
+                self.catalog.update_semi_sync_expectation();
                 self.catalog
                     .failover_state
                     .source_changed(before.as_ref(), named);

@@ -328,6 +328,7 @@ impl Catalog {
                 .chain([&mut definition.password])
                 .for_each(reseal);
         }
+        self.update_semi_sync_expectation();
     }
 }
 

@@ -34,6 +34,9 @@ pub struct Safeguards {
     pub differing_tables: BTreeMap<Server, BTreeSet<String>>,
     /// The former sources whose commits have waited for kingbus ever since they were replaced.
     pub held_back: BTreeSet<Server>,
+    /// Whether semi-sync has been enabled on this source or an earlier one, with kingbus configured to
+    /// acknowledge ever since.
+    pub is_semi_sync_expected: bool,
 }
 
 pub const DIFFERING_TABLES_MAX: usize = 16;
@@ -74,6 +77,7 @@ pub enum SafeguardChange {
     Compared(Server, ComparisonResult),
     /// The server's errant GTIDs, if it gets any, may have been reported to clients.
     Released(Server),
+    ExpectSemiSync,
 }
 
 impl Safeguards {
@@ -227,11 +231,23 @@ impl Catalog {
             SafeguardChange::Released(server) => {
                 safeguards.held_back.remove(server);
             }
+            SafeguardChange::ExpectSemiSync => {
+                self.safeguards.is_semi_sync_expected = self.acknowledges();
+            }
             SafeguardChange::ConfirmSource => safeguards.is_source_unconfirmed = false,
             SafeguardChange::RoleUnpersisted(is_unpersisted) => {
                 safeguards.is_role_unpersisted = *is_unpersisted
             }
         }
+    }
+
+    /// An operator who removes the source, or turns off acknowledgements, accepts unprotected commits.
+    pub(super) fn update_semi_sync_expectation(&mut self) {
+        self.safeguards.is_semi_sync_expected &= self.acknowledges();
+    }
+
+    fn acknowledges(&self) -> bool {
+        self.source.as_ref().is_some_and(|source| source.semi_sync)
     }
 
     /// Whether the log shows that the source may not have the stream's data.

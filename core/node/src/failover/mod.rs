@@ -233,7 +233,10 @@ impl FailoverHandler<'_> {
     fn is_settled(&self) -> bool {
         let matters = |change: &Change| match change {
             Change::Command(command) if let Command::Safeguard { change, .. } = &**command => {
-                !matches!(change, SafeguardChange::ExpectVoters(_))
+                !matches!(
+                    change,
+                    SafeguardChange::ExpectVoters(_) | SafeguardChange::ExpectSemiSync
+                )
             }
             Change::Command(command) => matches!(
                 **command,

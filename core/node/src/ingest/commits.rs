@@ -1,11 +1,13 @@
 //! Tracks whether the source's commits wait for an acknowledgement, and whether they get it.
 
-use kingbus_api::alert::{Alert, Kind};
 use kingbus_api::facts::SourceFacts;
 use kingbus_api::states::{Commits, SourceState};
 use kingbus_api::status::SourceStatus;
 use kingbus_base::types::Tick;
+use kingbus_base::version::Version;
 use kingbus_binlog::gtid::GtidSet;
+use kingbus_log::state::catalog::Command;
+use kingbus_log::state::safeguards::SafeguardChange;
 use serde::Serialize;
 
 use super::source_reachability::PROBE;
@@ -19,8 +21,10 @@ use crate::state::NodeState;
 #[derive(Debug, Default, Serialize)]
 pub(super) struct SemiSyncWatch {
     pub(super) is_enabled: Option<bool>,
-    /// Whether it is disabled, and was enabled earlier. Unlike the rest, this outlasts a connection.
-    is_turned_off: bool,
+    /// Whether the source has shown this node that it is disabled.
+    is_disabled: bool,
+    /// Whether [`SafeguardChange::ExpectSemiSync`] has been proposed on the current connection.
+    has_proposed_expectation: bool,
     /// Whether the source had the plugin when the current connection was made.
     had_plugin: bool,
     /// The source's own transactions that were committing at the latest probe.
@@ -40,13 +44,11 @@ const REGAIN_QUORUM: &str = "Check the other nodes, which may still have a quoru
 
 impl SemiSyncWatch {
     pub(super) fn connected(&mut self, facts: &SourceFacts) {
-        self.record_setting(facts);
         *self = SemiSyncWatch {
-            is_enabled: self.is_enabled,
-            is_turned_off: self.is_turned_off,
             had_plugin: facts.semi_sync_enabled.is_some(),
             ..SemiSyncWatch::default()
         };
+        self.record_setting(facts);
     }
 
     pub(super) fn probed(&mut self, facts: &SourceFacts) {
@@ -62,15 +64,13 @@ impl SemiSyncWatch {
     pub(super) fn commit_waited(&mut self) {
         if self.is_enabled.is_some() {
             self.is_enabled = Some(true);
-            self.is_turned_off = false;
+            self.is_disabled = false;
         }
     }
 
     fn record_setting(&mut self, facts: &SourceFacts) {
-        let was_enabled = self.is_enabled == Some(true) || self.is_turned_off;
         // A missing setting means a missing plugin, unless the source has accepted a semi-sync replica.
-        let may_be_enabled = facts.semi_sync_enabled.unwrap_or(facts.semi_sync);
-        self.is_turned_off = was_enabled && !may_be_enabled;
+        self.is_disabled = !facts.semi_sync_enabled.unwrap_or(facts.semi_sync);
         self.is_enabled = Some(facts.semi_sync_enabled == Some(true));
     }
 
@@ -82,20 +82,18 @@ impl SemiSyncWatch {
 
 impl Ingest {
     /// Adopts what the leader knows, for the status and for when there is no leader.
-    pub(crate) fn leader_reported(&mut self, source: &SourceStatus, alerts: &[Alert]) {
+    pub(crate) fn leader_reported(&mut self, source: &SourceStatus) {
         self.watch.reported = source.commits;
         self.watch.is_enabled = source.semi_sync_enabled;
-        self.watch.is_turned_off = source.semi_sync_enabled == Some(false)
-            && alerts.iter().any(|one| one.kind == Kind::SourceDoesNotWait);
     }
 
     /// Whether semi-sync has been disabled although kingbus is meant to acknowledge, for example by a
-    /// restart of the source. With candidates, the reconciler reports that.
+    /// restart of the source. If it was enabled while there were candidates, the reconciler reports that.
     pub(super) fn is_semi_sync_turned_off(&self, node: &NodeState) -> bool {
         let catalog = &node.applied.catalog;
-        self.watch.is_turned_off
-            && catalog.source.as_ref().is_some_and(|one| one.semi_sync)
-            && catalog.failover_state.candidates.is_empty()
+        let is_reconciled =
+            catalog.can_fail_over() && catalog.failover_state.intents.source.semi_sync.is_some();
+        self.watch.is_disabled && catalog.safeguards.is_semi_sync_expected && !is_reconciled
     }
 
     pub(crate) fn commits(&self, node: &NodeState, consensus: &Consensus) -> Commits {
@@ -190,6 +188,25 @@ impl Ingest {
 }
 
 impl IngestHandler<'_> {
+    /// Records in the log that commits wait for kingbus, so that any later leader reports it if they stop.
+    pub(super) fn expect_semi_sync(&mut self) {
+        let (applied, watch) = (&self.node.applied, &self.ingest.watch);
+        let is_in_use = self.ingest.semi_sync && watch.had_plugin && watch.is_enabled == Some(true);
+        if is_in_use
+            && !applied.catalog.safeguards.is_semi_sync_expected
+            && !watch.has_proposed_expectation
+            && applied.cluster_version >= Version::SIXTH
+        {
+            let command = Command::Safeguard {
+                by: 0,
+                number: 0,
+                change: SafeguardChange::ExpectSemiSync,
+            };
+            self.ingest.watch.has_proposed_expectation =
+                self.consensus.propose_command(self.node, &command);
+        }
+    }
+
     /// Keeps track of semi-sync while replication is paused, since that is when commits block.
     pub(super) fn probe_while_paused(&mut self) {
         let (catalog, now) = (&self.node.applied.catalog, self.node.now);

@@ -110,6 +110,7 @@ impl IngestHandler<'_> {
             | State::Streaming(_) => {}
         }
         if !is_blocked {
+            self.expect_semi_sync();
             self.propose_chunks();
         }
     }

@@ -121,7 +121,7 @@ impl Node {
                             .freshness
                             .record_leader_transactions(&self.state, report.transactions);
                     }
-                    self.ingest.leader_reported(source, &report.alerts);
+                    self.ingest.leader_reported(source);
                     self.failover
                         .leader_reported(&self.state, &self.ingest, source);
                 }

@@ -74,6 +74,7 @@ impl Command {
                 | SafeguardChange::Compared(..)
                 | SafeguardChange::Released(_)
                 | SafeguardChange::ConfirmSource
+                | SafeguardChange::ExpectSemiSync
                 | SafeguardChange::RoleUnpersisted(_) => tagged(
                     Version::SIXTH,
                     v6::Command::Safeguard { by, number, change },

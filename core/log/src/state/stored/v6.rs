@@ -34,6 +34,7 @@ enum Field {
     HeldBack(BTreeSet<Server>),
     EarlierReasons(BTreeMap<String, EarlierReasons>),
     SinkTopics(BTreeMap<String, BTreeMap<u32, u32>>),
+    SemiSyncExpected,
 }
 
 /// What a state and its base have in addition to version 2.
@@ -85,7 +86,8 @@ impl Field {
             | Field::DifferingTables(_)
             | Field::HeldBack(_)
             | Field::EarlierReasons(_)
-            | Field::SinkTopics(_) => Version::SIXTH,
+            | Field::SinkTopics(_)
+            | Field::SemiSyncExpected => Version::SIXTH,
         }
     }
 
@@ -100,6 +102,7 @@ impl Field {
             is_role_unpersisted,
             differing_tables,
             held_back,
+            is_semi_sync_expected,
         } = applied.catalog.safeguards.clone();
         let reasons = applied.catalog.cdc.earlier_reasons();
         let deliveries = applied.catalog.cdc.deliveries.iter();
@@ -118,6 +121,7 @@ impl Field {
             (!held_back.is_empty()).then_some(Field::HeldBack(held_back)),
             (!reasons.is_empty()).then_some(Field::EarlierReasons(reasons)),
             (!topics.is_empty()).then_some(Field::SinkTopics(topics)),
+            is_semi_sync_expected.then_some(Field::SemiSyncExpected),
         ];
         let fields: Vec<Field> = fields.into_iter().flatten().collect();
         assert!(
@@ -141,6 +145,7 @@ impl Field {
             Field::Unchecked(servers) => safeguards.unchecked = servers,
             Field::DifferingTables(servers) => safeguards.differing_tables = servers,
             Field::HeldBack(servers) => safeguards.held_back = servers,
+            Field::SemiSyncExpected => safeguards.is_semi_sync_expected = true,
             Field::EarlierReasons(reasons) => applied.catalog.cdc.set_earlier_reasons(reasons),
             Field::SinkTopics(mut topics) => {
                 for (sink, delivery) in &mut applied.catalog.cdc.deliveries {
