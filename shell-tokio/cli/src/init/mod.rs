@@ -42,7 +42,8 @@ pub(crate) struct InitArgs {
     /// Configure no source, as for a cluster whose sources will all be streams
     #[arg(long, conflicts_with = "source")]
     no_source: bool,
-    /// Hosts of a cluster; writes one configuration file for each [default: a standalone node]
+    /// Hosts of a cluster; writes one configuration file for each. HOST:PORT sets a peer port other than 7307
+    /// [default: a standalone node]
     #[arg(long, value_name = "HOST,HOST,HOST")]
     nodes: Option<String>,
     /// Hosts of new nodes for the cluster of the node on this host, whose file --config names. A standalone
