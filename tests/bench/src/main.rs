@@ -75,8 +75,8 @@ struct Arguments {
     /// application (or application-local, application-distant),
     /// switchover, backup, compare, streams (or streams-many, streams-backlogs, streams-threads),
     /// simulator or hour, which runs only when it is named;
-    /// with --against turn, or of it turn-latency, turn-drain, turn-fanout (each -small or -large), and
-    /// for programs that encrypt turn-fanout-tls (turn-fanout-tls-small, turn-fanout-tls-large).
+    /// with --against turn, or of it turn-latency, turn-idle, turn-drain, turn-fanout (each -small or
+    /// -large), and for programs that encrypt turn-fanout-tls (also -small or -large).
     #[arg(long, value_name = "PART")]
     only: Vec<String>,
     /// How long `hour` takes; with --quick one minute.
@@ -104,7 +104,7 @@ struct Arguments {
 }
 
 /// The benchmark parts, in execution order.
-const PARTS: [&str; 52] = [
+const PARTS: [&str; 53] = [
     "limits",
     "small",
     "large",
@@ -151,6 +151,7 @@ const PARTS: [&str; 52] = [
     "simulator",
     "hour",
     "turn-latency",
+    "turn-idle",
     "turn-drain-small",
     "turn-drain-large",
     "turn-fanout-small",
@@ -316,6 +317,7 @@ fn run(part: &str, arguments: &Arguments, figures: &mut Results) {
         "simulator" => simulator::simulator(arguments, figures),
         "hour" => soak::hour(arguments, figures),
         "turn-latency" => compare::latencies(arguments, figures),
+        "turn-idle" => streams::idle(arguments, figures),
         "turn-drain-small" => compare::drains(arguments, figures, Size::Small),
         "turn-drain-large" => compare::drains(arguments, figures, Size::Large),
         "turn-fanout-small" => compare::fanouts(arguments, figures, Size::Small, PLAIN),

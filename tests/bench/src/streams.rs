@@ -6,8 +6,9 @@ use std::sync::Arc;
 use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 
+use kingbus_base::version::Version;
 use kingbus_harness::failover::median;
-use kingbus_harness::kingbus::Cluster;
+use kingbus_harness::kingbus::{Cluster, Node};
 use kingbus_harness::scratch::Scratch;
 use kingbus_harness::scripted_source::ScriptedSource;
 use kingbus_harness::wait::{self, seconds};
@@ -30,20 +31,8 @@ pub(crate) fn many(arguments: &Arguments, figures: &mut Results) {
     (0..300).for_each(|_| commit_all(&sources));
     for run in 0..arguments.runs() {
         wait_balanced(&cluster, STREAMS);
-        // A stream is not idle right after its leader has moved.
-        sleep(IDLE);
-        let before: Vec<_> = cluster
-            .nodes
-            .iter_mut()
-            .map(|node| node.process().cpu())
-            .collect();
-        sleep(IDLE);
-        for (node, before) in cluster.nodes.iter_mut().zip(before) {
-            figures.add(
-                "streams_idle_cpu_percent",
-                "%",
-                1e2 * (node.process().cpu() - before).div_duration_f64(IDLE),
-            );
+        for percent in idle_cpu_percent(cluster.nodes.iter_mut().collect()) {
+            figures.add("streams_idle_cpu_percent", "%", percent);
         }
         write_backlogs(&sources[..BACKLOGS], arguments.backlog_bytes());
         commit_all(&sources);
@@ -73,6 +62,40 @@ pub(crate) fn many(arguments: &Arguments, figures: &mut Results) {
         }
         figures.add("streams_start_s", "s", started.elapsed().as_secs_f64());
     }
+}
+
+/// Measures the idle streams of all binaries at the same time. Each round has new processes, because their
+/// costs differ from one start to the next.
+pub(crate) fn idle(arguments: &Arguments, figures: &mut Results) {
+    println!("programs side by side: {STREAMS} idle streams");
+    for round in 0..arguments.rounds() {
+        let mut all = compare::clusters(arguments, 3);
+        let first = round % all.len();
+        all.rotate_left(first);
+        let _sources = Vec::from_iter(all.iter().map(|one| add_streams(&one.cluster, STREAMS)));
+        for one in &all {
+            wait_balanced(&one.cluster, STREAMS);
+        }
+        let nodes = all.iter_mut().flat_map(|one| &mut one.cluster.nodes);
+        let percents = idle_cpu_percent(nodes.collect());
+        for (one, percents) in all.iter().zip(percents.chunks(3)) {
+            let name = format!("{}streams_idle_cpu_percent", one.program);
+            figures.add(&name, "%", percents.iter().sum::<f64>() / 3.0);
+        }
+    }
+}
+
+/// Returns the share of a core that each node uses.
+fn idle_cpu_percent(mut nodes: Vec<&mut Node>) -> Vec<f64> {
+    // A stream is not idle right after its leader has moved.
+    sleep(IDLE);
+    let before = Vec::from_iter(nodes.iter_mut().map(|node| node.process().cpu()));
+    sleep(IDLE);
+    let after = nodes.iter_mut().map(|node| node.process().cpu());
+    after
+        .zip(before)
+        .map(|(after, before)| 1e2 * (after - before).div_duration_f64(IDLE))
+        .collect()
 }
 
 fn commit_all(sources: &[Arc<ScriptedSource>]) {
@@ -123,6 +146,9 @@ pub(crate) fn threads(arguments: &Arguments, figures: &mut Results) {
 }
 
 fn add_streams(cluster: &Cluster, count: usize) -> Vec<Arc<ScriptedSource>> {
+    wait::until("the cluster version has streams", || {
+        (cluster.nodes[0].cluster_version()? >= Version::FOURTH.0.into()).then_some(())
+    });
     let add = |n| cluster.nodes[0].add_scripted(&format!("s{n}"), json!({}));
     let sources: Vec<_> = (0..count).map(add).collect();
     wait_balanced(cluster, count);
