@@ -25,4 +25,8 @@ impl InvalidValue {
             reason: reason.to_string(),
         }
     }
+
+    pub fn setting(&self) -> Option<&str> {
+        self.setting.as_deref()
+    }
 }

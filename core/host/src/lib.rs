@@ -25,7 +25,7 @@ pub use self::archives::{ArchiveId, ChoiceError};
 pub use self::compression::Compression;
 pub use self::copy::{CopyId, CopyState};
 pub use self::overview::Absence;
-pub use self::placement::NodeChoice;
+pub use self::placement::{COPIES_DEFAULT, NodeChoice};
 pub use self::reconcile::{Action, Host, Observation, ROUND_MS};
 pub use self::shares::Share;
 pub use self::view::{Endpoints, Report, Saved, View};

@@ -14,7 +14,7 @@ use crate::view::View;
 /// Automatic moves start only while fewer streams than this are moving. Each copies a whole log.
 const MOVES_MAX: usize = 8;
 
-pub(crate) const COPIES_DEFAULT: usize = 3;
+pub const COPIES_DEFAULT: usize = 3;
 
 /// Where an operator wants a stream. What is omitted is chosen automatically.
 #[derive(Clone, Debug, Default)]

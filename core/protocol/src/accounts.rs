@@ -76,6 +76,41 @@ impl Privileges {
         query: true,
     };
 
+    /// Parses the names that the admin API uses.
+    pub fn named(names: &[String]) -> Result<Privileges, InvalidValue> {
+        let mut all = Privileges::default();
+        for name in names {
+            match name.as_str() {
+                "replicate" => all.replicate = true,
+                "monitor" => all.monitor = true,
+                "query" => all.query = true,
+                "admin" => all.admin = true,
+                other => {
+                    return Err(InvalidValue::new(format!(
+                        "unknown privilege `{other}`; expected replicate, monitor, query or admin"
+                    )));
+                }
+            }
+        }
+        Ok(all)
+    }
+
+    pub fn names(self) -> Vec<String> {
+        let all = [
+            (self.replicate, "replicate"),
+            (self.monitor, "monitor"),
+            (self.query, "query"),
+            (self.admin, "admin"),
+        ];
+        let held = all.into_iter().filter(|(is_held, _)| *is_held);
+        held.map(|(_, name)| name.to_owned()).collect()
+    }
+
+    pub fn without(mut self, others: Privileges) -> Privileges {
+        self.change(others, false);
+        self
+    }
+
     fn change(&mut self, of: Privileges, to: bool) {
         for (right, is_meant) in [
             (&mut self.replicate, of.replicate),

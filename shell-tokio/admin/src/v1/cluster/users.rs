@@ -101,18 +101,21 @@ fn is_configured(port: &Port, name: &str) -> bool {
     terms.configured.iter().any(|configured| configured == name)
 }
 
+pub(crate) fn check_not_configured(port: &Port, name: &str) -> Result<(), InvalidValue> {
+    if is_configured(port, name) {
+        return Err(InvalidValue::new(format!(
+            "'{name}' is defined in the configuration file. Change it in [replicas] on every node"
+        )));
+    }
+    Ok(())
+}
+
 async fn changed(
     port: &Port,
     change: Result<AccountChange, InvalidValue>,
 ) -> Result<Json<Done>, Response> {
     let change = change.map_err(bad_request)?;
-    if is_configured(port, &change.name) {
-        let text = format!(
-            "'{}' is defined in the configuration file. Change it in [replicas] on every node",
-            change.name
-        );
-        return Err(bad_request(text));
-    }
+    check_not_configured(port, &change.name).map_err(bad_request)?;
     if matches!(change.what, AccountOperation::Create { .. })
         && port.accounts.all().contains_key(&change.name)
     {
@@ -145,7 +148,9 @@ fn created(new: NewUser, flavor: Flavor) -> Result<AccountChange, InvalidValue> 
     };
     let rights = match new.rights {
         None => Privileges::OF_REPLICA,
-        Some(names) => rights(&names)?,
+        Some(names) => {
+            Privileges::named(&names).map_err(|error| InvalidValue::of("rights", error))?
+        }
     };
     let requires = match new.require.as_deref() {
         None | Some("") => Requires::Nothing,
@@ -201,44 +206,10 @@ fn kept(plugin: Plugin, password: &str) -> Result<PasswordHash, InvalidValue> {
     }
 }
 
-fn rights(names: &[String]) -> Result<Privileges, InvalidValue> {
-    let mut rights = Privileges::default();
-    for name in names {
-        match name.as_str() {
-            "replicate" => rights.replicate = true,
-            "monitor" => rights.monitor = true,
-            "query" => rights.query = true,
-            "admin" => rights.admin = true,
-            other => {
-                return Err(InvalidValue::of(
-                    "rights",
-                    format!(
-                        "unknown privilege `{other}`; expected replicate, monitor, query or admin"
-                    ),
-                ));
-            }
-        }
-    }
-    Ok(rights)
-}
-
 fn shown(name: &str, account: &Account) -> User {
-    let Privileges {
-        replicate,
-        monitor,
-        admin,
-        query,
-    } = account.rights;
-    let rights = [
-        (replicate, "replicate"),
-        (monitor, "monitor"),
-        (query, "query"),
-        (admin, "admin"),
-    ];
-    let rights = rights.iter().filter(|(has, _)| *has);
     User {
         name: name.to_owned(),
-        rights: rights.map(|(_, name)| (*name).to_owned()).collect(),
+        rights: account.rights.names(),
         require: match account.requires {
             Requires::Nothing => None,
             Requires::Tls => Some("ssl".to_owned()),
