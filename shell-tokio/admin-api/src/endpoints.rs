@@ -33,6 +33,9 @@ use crate::inspection::{
     HistoryQuery, IndexedTables, RowIndexStatus, TableQuery, TopQuery, UndoQuery,
 };
 use crate::request::{Endpoint, Id, Raw, at};
+use crate::settings::{
+    DesiredSettings, ExportedSettings, SectionApplied, SectionChange, SettingsDiff,
+};
 use crate::source::{
     FailoverUpdate, NewCandidate, NewComparison, NewFailover, NewSwitch, Precheck, ReplicaSettings,
     SourceSettings,
@@ -71,6 +74,13 @@ pub const REBUILD_STREAM: Endpoint<Id, (), StreamRebuild, Done> =
     at("POST /v1/streams/{name}/rebuild");
 pub const DRAIN: Endpoint<Id, (), (), Done> = at("PUT /v1/nodes/{id}/drain");
 pub const UNDRAIN: Endpoint<Id, (), (), Done> = at("DELETE /v1/nodes/{id}/drain");
+
+// Settings files
+pub const EXPORT_SETTINGS: Endpoint<(), (), (), ExportedSettings> = at("GET /v1/settings");
+pub const DIFF_SETTINGS: Endpoint<(), (), DesiredSettings, SettingsDiff> =
+    at("POST /v1/settings/diff");
+pub const APPLY_SETTINGS: Endpoint<(), (), SectionChange, SectionApplied> =
+    at("POST /v1/settings/apply");
 
 // Source and failover
 pub const SOURCE: Endpoint<(), (), (), SourceStatus> = at("GET /source");

@@ -8,6 +8,7 @@ pub mod endpoints;
 pub mod headers;
 pub mod inspection;
 pub mod request;
+pub mod settings;
 pub mod source;
 pub mod streams;
 

@@ -43,6 +43,7 @@ use self::server::limits::{Caller, Limits, READERS_MAX};
 use self::server::{dispatch, limits};
 use self::v1::binlog::binlogs;
 use self::v1::cluster::operations::Operations;
+pub use self::v1::settings::export_settings;
 
 /// Maximum request body size. GTID sets can be long.
 const BODY_BYTES_MAX: usize = 4 << 20;
@@ -190,7 +191,7 @@ Refusal::new(ErrorCode::TooManyRequests, text)
         self.streams().await
     }
 
-    async fn change_cdc(&self, change: CdcChange) -> Result<Json<Done>, Failure> {
+    pub(crate) async fn change_cdc(&self, change: CdcChange) -> Result<Json<Done>, Failure> {
         self.node().await?.change_cdc(change).await?;
         Ok(Json(Done { done: true }))
     }

@@ -15,6 +15,7 @@ use super::server::signature::{JsonDocument, Matches, Signature};
 use super::v1::binlog::{binlogs, files, replicas, restore_point, retention};
 use super::v1::cdc::{self, undo};
 use super::v1::cluster::{doctor, events, members, operations, status, streams, users};
+use super::v1::settings;
 use super::v1::source::{self, failover, routing};
 use super::{Port, ui};
 
@@ -52,8 +53,8 @@ pub fn all() -> Vec<Route> {
         .collect()
 }
 
-/// Returns the undocumented endpoints: those that only `kingbus undo` uses, and the released spellings
-/// of renamed ones.
+/// Returns the undocumented endpoints: those that only `kingbus undo` and `kingbus settings` use, and the
+/// released spellings of renamed ones.
 pub(crate) fn aliases() -> Vec<Route> {
     vec![
         declared(endpoints::UNDO_SOURCE, undo::source, ""),
@@ -61,6 +62,9 @@ pub(crate) fn aliases() -> Vec<Route> {
         declared(endpoints::UNDO_FULL_ROWS, undo::full_rows, ""),
         declared(endpoints::UNDO_ROWS, undo::legacy_rows, ""),
         declared(endpoints::UNDO_TABLE, undo::table, ""),
+        declared(endpoints::EXPORT_SETTINGS, settings::export, ""),
+        declared(endpoints::DIFF_SETTINGS, settings::diff, ""),
+        declared(endpoints::APPLY_SETTINGS, settings::apply, ""),
         route("GET /v1/findings", status::alerts, ""),
         declared(endpoints::HANDOVER, members::handover, ""),
         route("POST /v1/handover", members::begin_handover, ""),

@@ -54,6 +54,12 @@ impl From<QueryRejection> for Failure {
     }
 }
 
+impl From<Failure> for Response {
+    fn from(failure: Failure) -> Response {
+        failure.into_response()
+    }
+}
+
 impl IntoResponse for Failure {
     fn into_response(self) -> Response {
         refused(self.0, self.1)

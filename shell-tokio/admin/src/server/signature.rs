@@ -8,7 +8,7 @@ use std::marker::PhantomData;
 
 use axum::body::Bytes;
 use axum::extract::rejection::{BytesRejection, QueryRejection};
-use axum::extract::{FromRequest, Path, Query, RawQuery, Request};
+use axum::extract::{FromRequest, Path, Query, RawQuery, Request, State};
 use axum::http::HeaderMap;
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
@@ -88,6 +88,7 @@ impl_signature!(A, B, C, D, E);
 pub(crate) trait Matches<E> {}
 
 impl<E> Matches<E> for crate::Port {}
+impl<E> Matches<E> for State<crate::Port> {}
 impl<E> Matches<E> for HeaderMap {}
 impl<E, T> Matches<E> for Extension<T> {}
 impl<E, T> Matches<E> for Option<Extension<T>> {}
@@ -104,6 +105,8 @@ pub(crate) trait Input {
 }
 
 impl Input for crate::Port {}
+/// The default stream's port, whichever stream the request names.
+impl Input for State<crate::Port> {}
 impl<T> Input for Extension<T> {}
 impl<T> Input for Option<Extension<T>> {}
 impl Input for Path<String> {}

@@ -35,6 +35,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use self::destination::Destination;
+pub use self::kafka::brokers;
 use self::runner::Link;
 pub use self::verify::verify;
 use crate::changes::Streams;

@@ -64,7 +64,7 @@ pub(super) fn open_sinks() -> usize {
     0
 }
 
-pub(super) fn brokers(_: &str) -> Result<String, InvalidValue> {
+pub fn brokers(_: &str) -> Result<String, InvalidValue> {
     Err(unsupported())
 }
 

@@ -7,6 +7,7 @@ use kingbus_base::invalid::InvalidValue;
 use kingbus_binlog::gtid::Uuid;
 use kingbus_failover::{Request, Role};
 use kingbus_log::state::catalog::{Catalog, SourceDefinition};
+use kingbus_log::state::streams::Stream;
 use kingbus_platform::config::new_source::{NewSource, describe};
 use kingbus_platform::secret::Keys;
 use kingbus_platform::tls;
@@ -97,6 +98,12 @@ impl NodeHandle {
     /// Returns the stream's own port, if its replicas cannot use the shared one.
     pub fn required_port(&self) -> Option<u16> {
         self.host.lock().view().required_port(self.stream)
+    }
+
+    /// Returns the stream's entry in this node's registry. The default stream has none.
+    pub fn registered(&self) -> Option<Stream> {
+        let host = self.host.lock();
+        host.view().registry().streams.get(&self.stream).cloned()
     }
 
     /// Writes the entries of a change to the Raft log.

@@ -25,18 +25,26 @@ pub(crate) async fn put(
     port: Port,
     body: JsonBody<NewQueryServer>,
 ) -> Result<Json<QueryServerSet>, Failure> {
+    let catalog = port.node().await?.catalog().await?;
+    let new = define(body.parse_redacted()?, &catalog, &port.keys)?;
+    let warning = test_login(&port, &new).await?;
+    let Json(done) = port
+        .change_cdc(CdcChange::SetQueryServer(Some(new)))
+        .await?;
+    Ok(Json(QueryServerSet { done, warning }))
+}
+
+/// Returns a warning if the account can read passwords.
+pub(crate) async fn test_login(port: &Port, new: &QueryServer) -> Result<Option<String>, Failure> {
     let node = port.node().await?;
     let mut catalog = node.catalog().await?;
-    catalog.cdc.query_server = Some(define(body.parse_redacted()?, &catalog, &port.keys)?);
+    catalog.cdc.query_server = Some(new.clone());
     let server = catalog
         .query_server()
         .ok_or("No source is configured. Run `kingbus source set` first.")?;
     let mut session =
         QuerySession::open(&node, server, &port.keys, &Logins::default(), None).await?;
-    let warning = session.password_warning().await?;
-    let change = CdcChange::SetQueryServer(catalog.cdc.query_server);
-    let Json(done) = port.change_cdc(change).await?;
-    Ok(Json(QueryServerSet { done, warning }))
+    Ok(session.password_warning().await?)
 }
 
 pub(crate) async fn delete(port: Port) -> Result<Json<Done>, Failure> {

@@ -50,31 +50,48 @@ pub(crate) async fn get(
 }
 
 pub(crate) async fn add(port: Port, body: JsonBody<NewSink>) -> Result<Json<SinkDetails>, Failure> {
+    Ok(Json(create(&port, body.parse_redacted()?).await?))
+}
+
+pub(crate) async fn create(port: &Port, new: NewSink) -> Result<SinkDetails, Failure> {
     let NewSink {
         name,
         after,
         snapshot,
         settings,
-    } = body.parse_redacted()?;
+    } = new;
     check_name(&name)?;
-    checked_history(&port, &settings).await?;
+    checked_history(port, &settings).await?;
     let mut settings = merge(&SinkSettings::default(), &settings)?;
     let cluster_version = port.node().await?.current_status().await?.cluster_version;
     initialize(&mut settings, Version(cluster_version));
     let generates = settings.url.is_some() && settings.secret.is_none();
     let generated = generates.then(|| settings.secret.insert(random_key()).clone());
-    let (definition, config) = define(&port, &name, settings).await?;
+    let (definition, config) = define(port, &name, settings).await?;
     let streams = port.streams().await?;
     let position = resolve(&streams, after.as_deref().unwrap_or("latest")).await?;
     let start = checkpoint(&streams, position, snapshot.then_some(&config)).await?;
-    let source = inspect_source(&port).await;
+    let source = inspect_source(port).await;
     streams
         .node
         .change_cdc(CdcChange::AddSink(name.clone(), definition, start))
         .await?;
-    let mut details = describe(&port, &name, source.as_ref()).await?;
+    let mut details = describe(port, &name, source.as_ref()).await?;
     details.settings.secret = generated;
-    Ok(Json(details))
+    Ok(details)
+}
+
+/// Fails if a new sink names a column that does not exist, or cannot start at this position.
+pub(crate) async fn check_new(
+    port: &Port,
+    settings: &SinkSettings,
+    after: Option<&str>,
+) -> Result<(), Failure> {
+    checked_history(port, settings).await?;
+    let streams = port.streams().await?;
+    let position = resolve(&streams, after.unwrap_or("latest")).await?;
+    checkpoint(&streams, position, None).await?;
+    Ok(())
 }
 
 pub(crate) async fn patch(
@@ -82,10 +99,19 @@ pub(crate) async fn patch(
     Path(name): Path<String>,
     body: JsonBody<SinkSettings>,
 ) -> Result<Json<Done>, Failure> {
-    let changed = body.parse_redacted()?;
-    let (stored, old) = load(&port, &name).await?;
-    let (definition, new) = define(&port, &name, merge(&old.settings, &changed)?).await?;
-    let history = checked_history(&port, &changed).await?;
+    let change = plan_change(&port, &name, &body.parse_redacted()?).await?;
+    port.change_cdc(change).await
+}
+
+/// Validates a change of a sink's settings.
+pub(crate) async fn plan_change(
+    port: &Port,
+    name: &str,
+    changed: &SinkSettings,
+) -> Result<CdcChange, Failure> {
+    let (stored, old) = load(port, name).await?;
+    let (definition, new) = define(port, name, merge(&old.settings, changed)?).await?;
+    let history = checked_history(port, changed).await?;
     let update = requests::configure(
         &stored,
         &old,
@@ -94,8 +120,7 @@ pub(crate) async fn patch(
         changed.tables.is_some() || changed.unset.iter().flatten().any(|name| name == "tables"),
         history.as_deref(),
     );
-    port.change_cdc(CdcChange::of_sink(&name, update, stored.cluster_version))
-        .await
+    Ok(CdcChange::of_sink(name, update, stored.cluster_version))
 }
 
 pub(crate) async fn reset(
@@ -215,7 +240,7 @@ pub(crate) async fn delete(port: Port, Path(name): Path<String>) -> Result<Json<
         .await
 }
 
-async fn define(
+pub(crate) async fn define(
     port: &Port,
     name: &str,
     mut settings: SinkSettings,

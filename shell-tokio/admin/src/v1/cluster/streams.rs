@@ -173,7 +173,7 @@ fn choice(nodes: Option<Vec<u64>>, copies: Option<usize>) -> NodeChoice {
 }
 
 impl Port {
-    fn settings(
+    pub(crate) fn settings(
         &self,
         port: Option<u16>,
         quota_bytes: Option<u64>,
@@ -207,7 +207,7 @@ impl Port {
 
     /// Keeps a new stream out of the directories that an earlier cluster has left in the archive. If the
     /// archive is unreachable, the stream is created anyway: its archiver never writes to a foreign history.
-    async fn reserve_archived_ids(&self) -> Result<(), Refusal> {
+    pub(crate) async fn reserve_archived_ids(&self) -> Result<(), Refusal> {
         let Some(archive) = self.config.borrow().archive.clone() else {
             return Ok(());
         };
@@ -230,7 +230,7 @@ impl Port {
     }
 
     /// Plans a change on the current registry and commits it. The next request to this node sees it.
-    async fn change_registry(
+    pub(crate) async fn change_registry(
         &self,
         plan: impl FnOnce(&View) -> Result<RegistryChange, Refusal>,
     ) -> Result<Json<Done>, Failure> {
@@ -242,7 +242,7 @@ impl Port {
         Ok(Json(Done { done: true }))
     }
 
-    async fn wait_for_registry(&self) -> Result<(), Refusal> {
+    pub(crate) async fn wait_for_registry(&self) -> Result<(), Refusal> {
         let node = self.node().await?;
         let version = node.catalog().await?.registry.version;
         let members = node.current_status().await?.members;

@@ -15,7 +15,7 @@ use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::states::SourceState;
 use kingbus_api::status::SourceStatus;
 use kingbus_base::invalid::InvalidValue;
-use kingbus_failover::{Request, Role, Switchover};
+use kingbus_failover::{Request, Switchover};
 use kingbus_log::state::failover_state::{Candidate, FailoverChange, Policy, PolicyUpdate, Server};
 use kingbus_log::state::safeguards::ComparisonResult;
 use kingbus_platform::config::new_source::NewSource;
@@ -23,7 +23,7 @@ use kingbus_platform::config::user_input;
 use tokio::time::{Instant, sleep};
 use tracing::info;
 
-use super::precheck::PrecheckQuery;
+use super::precheck::{self, PrecheckQuery};
 use crate::server::signature::JsonBody;
 use crate::v1::cluster::operations::Started;
 use crate::{Port, bad_request, error, node_refusal};
@@ -113,25 +113,9 @@ pub(crate) async fn add(
             .unwrap_or(PRIORITY_DEFAULT),
         named_by: None,
     });
-    let status = port.status().await?;
-    let mut known = leaders_source(&status)
-        .failover_state
-        .iter()
-        .flat_map(|status| &status.candidates);
-    let has_failed = known.any(|one| {
-        (&one.host, one.port) == (&candidate.definition.host, candidate.definition.port)
-            && one
-                .blockers
-                .iter()
-                .any(|check| check.code == CheckCode::Unreachable)
-    });
-    port.precheck(
-        query,
-        &candidate.definition,
-        Role::Candidate,
-        stored.is_some() && !has_failed,
-    )
-    .await?;
+    let precheck = precheck::parse(query).map_err(bad_request)?;
+    port.check_candidate(precheck, &candidate.definition)
+        .await?;
     info!(
         "request to add the candidate {}",
         candidate.definition.server()
@@ -318,7 +302,7 @@ pub(crate) async fn skip_hook(port: Port) -> Result<Json<Done>, Response> {
 
 impl Port {
     /// The next command may take kingbus away from the source. If this times out, the status has a warning.
-    async fn await_persisted_role(&self) {
+    pub(crate) async fn await_persisted_role(&self) {
         let deadline = Instant::now() + PERSIST_TIMEOUT;
         while Instant::now() < deadline
             && self

@@ -12,7 +12,7 @@ use kingbus_admin_api::source::{SourceSettings, leaders_source};
 use kingbus_api::refusal::Refusal;
 use kingbus_api::status::SourceStatus;
 use kingbus_base::invalid::InvalidValue;
-use kingbus_failover::{Role, judge_test};
+use kingbus_failover::judge_test;
 use kingbus_ingest::check;
 use kingbus_log::state::catalog::Catalog;
 use kingbus_platform::config::new_source::NewSource;
@@ -48,14 +48,8 @@ impl Port {
         new: Result<NewSource, InvalidValue>,
     ) -> Result<SourceChange, Response> {
         let change = self.source_change(new).await?;
-        let node = self.node().await.map_err(node_refusal)?;
-        node.check_source(&change.definition, None)
-            .map_err(node_refusal)?;
-        // The leader's report may be older than the source, so only a known failure counts.
-        let has_failed = leaders_source(&*self.status().await?).error.is_some();
-        let is_working = self.catalog().await?.source.is_some() && !has_failed;
-        self.precheck(query, &change.definition, Role::Source, is_working)
-            .await?;
+        let precheck = precheck::parse(query).map_err(bad_request)?;
+        self.check_source(precheck, &change.definition).await?;
         Ok(change)
     }
 

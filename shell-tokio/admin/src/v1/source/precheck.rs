@@ -4,7 +4,8 @@ use axum::extract::Query;
 use axum::extract::rejection::QueryRejection;
 use axum::http::StatusCode;
 use axum::response::Response;
-use kingbus_admin_api::source::Precheck;
+use kingbus_admin_api::source::{Precheck, leaders_source};
+use kingbus_api::failover::CheckCode;
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_failover::{Request, Role, judge_test};
 use kingbus_ingest::test_settings;
@@ -12,21 +13,62 @@ use kingbus_log::state::catalog::SourceDefinition;
 use tracing::warn;
 
 use crate::server::errors::refused;
-use crate::{Port, bad_request, node_refusal};
+use crate::{Port, node_refusal};
 
 pub(crate) type PrecheckQuery = Result<Query<Precheck>, QueryRejection>;
 
+pub(super) fn parse(query: PrecheckQuery) -> Result<Precheck, String> {
+    query
+        .map(|Query(precheck)| precheck)
+        .map_err(|rejection| rejection.body_text())
+}
+
 impl Port {
-    /// Fails if the server does not fit the role, or rejects settings that would replace working ones.
-    pub(crate) async fn precheck(
+    /// Also fails for another stream's source.
+    pub(crate) async fn check_source(
         &self,
-        query: PrecheckQuery,
+        precheck: Precheck,
+        new: &SourceDefinition,
+    ) -> Result<(), Response> {
+        let node = self.node().await.map_err(node_refusal)?;
+        node.check_source(new, None).map_err(node_refusal)?;
+        // The leader's report may be older than the source, so only a known failure counts.
+        let has_failed = leaders_source(&*self.status().await?).error.is_some();
+        let is_working = self.catalog().await?.source.is_some() && !has_failed;
+        self.precheck(precheck, new, Role::Source, is_working).await
+    }
+
+    pub(crate) async fn check_candidate(
+        &self,
+        precheck: Precheck,
+        new: &SourceDefinition,
+    ) -> Result<(), Response> {
+        let is_stored = (self
+            .catalog()
+            .await?
+            .failover_state
+            .candidate(&new.server()))
+        .is_some();
+        let status = self.status().await?;
+        let failover = leaders_source(&status).failover_state.as_ref();
+        let has_failed = failover
+            .iter()
+            .flat_map(|failover| &failover.candidates)
+            .filter(|one| (&one.host, one.port) == (&new.host, new.port))
+            .flat_map(|one| &one.blockers)
+            .any(|check| check.code == CheckCode::Unreachable);
+        self.precheck(precheck, new, Role::Candidate, is_stored && !has_failed)
+            .await
+    }
+
+    /// Fails if the server does not fit the role, or rejects settings that would replace working ones.
+    async fn precheck(
+        &self,
+        Precheck { force, strict }: Precheck,
         new: &SourceDefinition,
         role: Role,
         replaces_working: bool,
     ) -> Result<(), Response> {
-        let Query(Precheck { force, strict }) =
-            query.map_err(|rejection| bad_request(rejection.body_text()))?;
         if force || new.server().is_service() {
             return Ok(());
         }

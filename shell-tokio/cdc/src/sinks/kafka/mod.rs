@@ -171,7 +171,7 @@ pub(super) fn open_sinks() -> usize {
 }
 
 /// Normalizes a list of brokers.
-pub(super) fn brokers(text: &str) -> Result<String, InvalidValue> {
+pub fn brokers(text: &str) -> Result<String, InvalidValue> {
     let all = text
         .split([',', ' ', '\n', '\r', '\t'])
         .filter(|one| !one.is_empty())
