@@ -11,6 +11,7 @@ use kingbus_source::number;
 use super::backups::{self, Backup, Backups, Drill, Recovery};
 use super::{
     Inventory, LogState, Manifest, Object, ObjectKind, ObjectName, Objects, RetainedStart,
+    SettingsVersions,
 };
 
 /// Older partial manifests are deleted. The second newest stays for readers that are using it.
@@ -116,7 +117,8 @@ impl Contents {
             | ObjectKind::Schemas(_)
             | ObjectKind::Piece(_)
             | ObjectKind::Checked
-            | ObjectKind::Corrupt(_) => false,
+            | ObjectKind::Corrupt(_)
+            | ObjectKind::Settings(_) => false,
         })
     }
 
@@ -182,6 +184,10 @@ impl Contents {
 
     pub fn backups(&self) -> &Backups {
         &self.backups
+    }
+
+    pub fn settings(&self) -> SettingsVersions<'_> {
+        SettingsVersions::among(&self.objects)
     }
 
     /// Lists a backup's objects in the order in which to delete them.

@@ -33,6 +33,7 @@ mod rebuild_chunks;
 mod replay;
 mod round;
 mod search;
+mod settings;
 mod splitter;
 mod time_search;
 mod verifier;
@@ -58,6 +59,7 @@ pub use self::round::{
     Conflict, LastScn, OpenStep, Round, Step, Transfer, check_chain, check_owner,
 };
 pub use self::search::{Lookup, Match, TextSearch};
+pub use self::settings::SettingsVersions;
 pub use self::splitter::{Piece, Splitter, Transaction};
 pub use self::time_search::TimeSearch;
 pub use self::verifier::Verifier;

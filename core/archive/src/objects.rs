@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// The name of an object that belongs to a binlog file, a backup or a drill.
+/// The name of an object that belongs to a binlog file, a backup, a drill or the settings.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ObjectName {
     pub file: String,
@@ -39,6 +39,8 @@ pub enum ObjectKind {
     Started,
     /// `NAME.drill`: the record of a drill.
     Drill,
+    /// `stream.NUMBER.settings`: the stream's settings. The highest number is the current version.
+    Settings(u32),
 }
 
 /// An object as the storage lists it. Any change to the object changes this value.
@@ -81,6 +83,7 @@ impl ObjectName {
             "corrupt" => with_id(ObjectKind::Corrupt)?,
             "started" => (stem, ObjectKind::Started),
             "drill" => (stem, ObjectKind::Drill),
+            "settings" => with_id(ObjectKind::Settings)?,
             _ => return None,
         };
         Some(ObjectName::new(file, kind)).filter(|parsed| parsed.to_string() == name)
@@ -123,6 +126,7 @@ impl fmt::Display for ObjectName {
             ObjectKind::Corrupt(number) => write!(f, "{file}.{number:08x}.corrupt"),
             ObjectKind::Started => write!(f, "{file}.started"),
             ObjectKind::Drill => write!(f, "{file}.drill"),
+            ObjectKind::Settings(number) => write!(f, "{file}.{number:08x}.settings"),
         }
     }
 }
@@ -139,7 +143,15 @@ mod tests {
                 let name = ObjectName::new(file, kind);
                 assert_eq!(ObjectName::parse(&name.to_string()), Some(name));
             }
-            let later = [Backup, Piece(2), Checked, Corrupt(2), Started, Drill];
+            let later = [
+                Backup,
+                Piece(2),
+                Checked,
+                Corrupt(2),
+                Started,
+                Drill,
+                Settings(2),
+            ];
             for kind in [PartialManifest(1), Part(u32::MAX), Schemas(0)]
                 .into_iter()
                 .chain(later)

@@ -58,11 +58,24 @@ impl ArchiveError {
         match self {
             ArchiveError::Request { fault, .. } => matches!(
                 fault,
-                ObjectFault::Missing | ObjectFault::Corrupt { .. } | ObjectFault::Undecodable
+                ObjectFault::Missing
+                    | ObjectFault::Corrupt { .. }
+                    | ObjectFault::Undecodable
+                    | ObjectFault::CorruptOrEncrypted
             ),
             ArchiveError::Content(_) => true,
             _ => false,
         }
+    }
+
+    pub fn is_cold(&self) -> bool {
+        matches!(
+            self,
+            ArchiveError::Request {
+                fault: ObjectFault::Cold,
+                ..
+            }
+        )
     }
 }
 
@@ -75,6 +88,8 @@ pub enum ObjectFault {
     Io(#[from] io::Error),
     #[error("this version cannot decode it")]
     Undecodable,
+    #[error("it is corrupt, or encrypted with a key that is not in the key file")]
+    CorruptOrEncrypted,
     #[error("compression failed")]
     Compression,
     #[error("the responses are truncated")]

@@ -19,6 +19,7 @@ mod location;
 mod manifests;
 mod read_failures;
 mod repair_copies;
+mod settings;
 mod upload;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

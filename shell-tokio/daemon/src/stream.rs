@@ -279,9 +279,10 @@ impl NewStream {
         });
         tasks.spawn_restarting("status sampler", node, sampler::run);
         let uuid = self.identity.server_uuid;
-        let state = (streams.clone(), uuid, process.uploads.clone());
-        tasks.spawn_restarting("archiver", &state, |(streams, uuid, uploads)| {
-            archiver::run(streams.dumps, streams.tracker, streams.node, uuid, uploads)
+        let name = self.config.stream_name().to_owned();
+        let state = (streams.clone(), name, uuid, process.uploads.clone());
+        tasks.spawn_restarting("archiver", &state, |(streams, name, uuid, uploads)| {
+            archiver::run(streams, name, uuid, uploads)
         });
         let state = (self.reloads.clone(), node.clone());
         tasks.spawn_restarting("configuration reload", &state, |(reloads, node)| {

@@ -6,6 +6,7 @@ mod error;
 mod monitor;
 mod open_file;
 mod rounds;
+mod settings;
 mod throttle;
 mod verification;
 
@@ -15,11 +16,13 @@ use kingbus_archive_storage::{Archive, Bucket};
 use kingbus_base::types::Index;
 use kingbus_binlog::gtid::Uuid;
 use kingbus_binlog::scn::Scn;
+use kingbus_cdc_runtime::changes::Streams;
 use kingbus_cdc_runtime::schema::tracker::SchemaTracker;
 use kingbus_log::state::consumers::{ARCHIVE, Consumer, ConsumerChange};
 use kingbus_mysql_port::local_dump::LocalDumps;
 use kingbus_node::io::Event;
 use kingbus_platform::os::{self, Executor};
+use kingbus_platform::secret::Keys;
 use kingbus_platform::tasks::Restarts;
 use kingbus_store::node::handle::NodeHandle;
 use kingbus_store::node::subscriptions::Subscription;
@@ -57,13 +60,14 @@ impl Default for Uploads {
 }
 
 /// Runs the archive tasks from the moment an archive is configured.
-pub(crate) async fn run(
-    dumps: LocalDumps,
-    schemas: Arc<SchemaTracker>,
-    node: Arc<NodeHandle>,
-    cluster: Uuid,
-    uploads: Arc<Uploads>,
-) {
+pub(crate) async fn run(streams: Streams, stream: String, cluster: Uuid, uploads: Arc<Uploads>) {
+    let Streams {
+        node,
+        dumps,
+        tracker: schemas,
+        keys,
+        ..
+    } = streams;
     let reloads = node.events.subscribe(|_| false);
     while dumps.archive().settings().is_none() {
         reloads.wait().await;
@@ -79,6 +83,9 @@ pub(crate) async fn run(
         schemas,
         started: Instant::now(),
         error: Mutex::default(),
+        settings_error: Mutex::default(),
+        stream,
+        keys,
         throttle: Throttle::default(),
         uploads,
     });
@@ -132,6 +139,9 @@ async fn run_tasks(shared: &Arc<Shared>, cluster: Uuid) {
     tasks.spawn(lister.in_current_span());
     let reporter = owner.track(async move { monitor::report(&reporter).await });
     tasks.spawn(reporter.in_current_span());
+    let own = shared.clone();
+    let settings = owner.track(async move { settings::run(&own, cluster).await });
+    tasks.spawn(settings.in_current_span());
     supervise(&shared.node, tasks).await;
 }
 
@@ -173,6 +183,11 @@ struct Shared {
     started: Instant,
     /// Why the last round failed.
     error: Mutex<Option<String>>,
+    /// Why the current settings are not in the archive.
+    settings_error: Mutex<Option<String>>,
+    /// The stream's name.
+    stream: String,
+    keys: Keys,
     throttle: Throttle,
     uploads: Arc<Uploads>,
 }
@@ -213,10 +228,9 @@ impl Shared {
     }
 
     fn error(&self) -> Option<String> {
-        self.error
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        let errors = [&self.error, &self.settings_error];
+        let mut errors = errors.into_iter();
+        errors.find_map(|error| error.lock().unwrap_or_else(PoisonError::into_inner).clone())
     }
 
     fn set_error(&self, error: Option<String>) {
