@@ -9,7 +9,10 @@ use super::Cli;
 
 /// The headings of `kingbus --help`, each with its commands.
 pub const GROUPS: [(&str, &str); 7] = [
-    ("Setup", "init convert check-config serve completions"),
+    (
+        "Setup",
+        "init convert check-config serve settings completions",
+    ),
     ("Monitoring", "status health doctor events replicas"),
     (
         "Source and failover",
@@ -41,6 +44,9 @@ kingbus init --source db1 --source-user repl --nodes kb1,kb2,kb3
 kingbus convert old.yaml --source db1 --source-user repl
 kingbus check-config /etc/kingbus/kingbus.toml
 kingbus serve --config kingbus.toml
+kingbus settings export > settings.toml
+kingbus settings apply settings.toml --dry-run
+kingbus settings apply settings.toml --prune --yes
 kingbus completions bash > /etc/bash_completion.d/kingbus
 kingbus status --watch
 kingbus status --check --admin kb2.example.com --token-file admin.token
@@ -101,6 +107,7 @@ kingbus retention
 kingbus retention set --age 7d --size 500GB
 kingbus archive
 kingbus archive get binlog.000042 --output-dir binlogs
+kingbus archive settings --as-of '1 day ago'
 kingbus archive verify --url s3://my-bucket/shop
 kingbus import --config kingbus.toml /var/lib/mysql/binlog.0*
 kingbus verify --rate 200MB

@@ -11,6 +11,7 @@ mod init;
 mod offline;
 mod option_files;
 mod servers;
+mod settings;
 mod source;
 mod status;
 mod terminal;
@@ -53,6 +54,7 @@ use self::cluster::{doctor, events};
 use self::init::{ConvertArgs, InitArgs};
 use self::offline::import::ImportArgs;
 use self::offline::recover::RecoverArgs;
+use self::settings::SettingsCommand;
 use self::source::SourceCommand;
 use self::source::candidates::CandidatesCommand;
 use self::source::failover::{FailoverCommand, SwitchoverArgs};
@@ -101,6 +103,8 @@ enum Command {
         #[arg(long, value_name = "MIB", default_value_t = 4096, requires = "record")]
         record_mib_max: u64,
     },
+    /// Export the settings as a file, or apply one
+    Settings(Resource<SettingsCommand>),
     /// Print a shell completion script
     Completions {
         /// The shell, such as bash, zsh or fish
@@ -278,6 +282,7 @@ impl Cli {
                 clap_mangen::generate_to(help::command(), &directory)
                     .with_context(|| format!("cannot write to {}", directory.display()))
             }
+            Command::Settings(settings) => settings.or(SettingsCommand::Export).run(),
             Command::Status(status) => return status.run(),
             Command::Doctor(node) => return doctor::run(&node),
             Command::Events(events) => events.run(),

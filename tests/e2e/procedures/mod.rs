@@ -3,6 +3,7 @@
 
 mod credentials;
 mod members;
+mod settings;
 mod source;
 
 use std::collections::BTreeSet;

@@ -8,7 +8,7 @@ mod migrations;
 mod relay;
 mod repair;
 mod transactions;
-mod webhook;
+pub(crate) mod webhook;
 
 use kingbus_harness::cdc::{Copy, Stage};
 use kingbus_harness::kafka::Broker;

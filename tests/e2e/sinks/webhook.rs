@@ -18,11 +18,11 @@ use sha2::Sha256;
 use super::{wait_delivered, words};
 
 #[derive(Default)]
-pub(super) struct Receiver {
+pub(crate) struct Receiver {
     /// The next responses, before it accepts requests.
     refusals: VecDeque<&'static str>,
     pub(super) requests: Vec<(Instant, BTreeMap<String, String>, String)>,
-    pub(super) accepted: String,
+    pub(crate) accepted: String,
 }
 
 fn answer(mut stream: &TcpStream, receiver: &Mutex<Receiver>) -> io::Result<()> {
@@ -73,7 +73,7 @@ fn answer(mut stream: &TcpStream, receiver: &Mutex<Receiver>) -> io::Result<()> 
     )
 }
 
-pub(super) fn listen(refusals: VecDeque<&'static str>) -> (SocketAddr, Arc<Mutex<Receiver>>) {
+pub(crate) fn listen(refusals: VecDeque<&'static str>) -> (SocketAddr, Arc<Mutex<Receiver>>) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("an address");
     let receiver = Arc::new(Mutex::new(Receiver {

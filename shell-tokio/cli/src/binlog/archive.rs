@@ -17,6 +17,7 @@ use super::archived_streams::{self, bucket_of};
 use super::output_file::{NewFile, sha256};
 use crate::client::{local_node, note};
 use crate::offline::stopped_node::StreamArg;
+use crate::settings::archived::ArchivedArgs;
 use crate::status::text::table;
 use crate::terminal::output::{is_json, json_only, pretty, say, verified};
 use crate::terminal::progress::Progress;
@@ -49,6 +50,8 @@ pub(crate) enum ArchiveCommand {
         #[arg(long, alias = "to", value_name = "DIR")]
         output_dir: PathBuf,
     },
+    /// Print the archived settings of all streams, for `kingbus settings apply`
+    Settings(ArchivedArgs),
     /// Read the whole archive and report corruption, gaps and mixed histories
     Verify {
         #[command(flatten)]
@@ -72,7 +75,7 @@ pub(crate) struct LocationArgs {
     #[arg(long, value_name = "FILE", env = "KINGBUS_CONFIG")]
     config: Option<PathBuf>,
     #[command(flatten)]
-    stream: StreamArg,
+    pub(crate) stream: StreamArg,
 }
 
 impl LocationArgs {
@@ -105,7 +108,7 @@ impl LocationArgs {
         Ok("The archive of the stream 'default' is empty. Add --all-streams for the others.")
     }
 
-    fn root(&self) -> Result<Bucket> {
+    pub(crate) fn root(&self) -> Result<Bucket> {
         let given = match &self.url {
             Some(url) => config::Archive::at(url).context("--url")?,
             None => self.configured()?,
@@ -190,6 +193,7 @@ impl ArchiveCommand {
                     files,
                     output_dir,
                 } => get(&location.open().await?, &files, &output_dir).await,
+                ArchiveCommand::Settings(settings) => settings.run().await,
                 ArchiveCommand::Streams { location } => {
                     archived_streams::list(&location.root()?).await
                 }

@@ -1,6 +1,6 @@
 //! Finds the streams in an archive without the cluster's registry.
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use kingbus_api::streams::DEFAULT;
 use kingbus_archive_storage::Bucket;
 use kingbus_host::ArchiveId;
@@ -18,6 +18,11 @@ pub(crate) struct ArchivedStream {
     bytes: u64,
     last_commit: Option<String>,
     gtids: String,
+}
+
+pub(crate) fn archive_id(text: &str) -> Result<ArchiveId> {
+    ArchiveId::parse(text.trim())
+        .context("expected a directory that `kingbus archive streams` lists")
 }
 
 pub(crate) fn bucket_of(root: &Bucket, id: Option<&ArchiveId>) -> Result<Bucket> {

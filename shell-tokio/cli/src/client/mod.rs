@@ -22,6 +22,7 @@ use kingbus_admin_api::request::{Raw, Request};
 use kingbus_admin_api::streams::in_stream;
 use kingbus_admin_api::{ErrorBody, endpoints};
 use kingbus_api::refusal::Refusal;
+use kingbus_api::streams::DEFAULT;
 use kingbus_platform::os::http_error;
 use kingbus_platform::secret::Secret;
 use kingbus_platform::tls::{self, Authority};
@@ -181,6 +182,10 @@ impl Client {
     /// Directs all requests to this stream.
     pub(crate) fn in_stream(self, stream: Option<String>) -> Client {
         Client { stream, ..self }
+    }
+
+    pub(crate) fn is_for_default_stream(&self) -> bool {
+        self.stream.as_deref().is_none_or(|name| name == DEFAULT)
     }
 
     /// Sends a request, and repeats it if it has to wait for an election.

@@ -18,6 +18,9 @@ use crate::terminal::output::{Incomplete, in_own_stream, message};
 /// A longer `--after` is probably a mistyped unit.
 const DELAY_MS_USUAL_MAX: u64 = 3_600_000;
 
+const UNPERSISTED_ROLE: &str = "The policy is saved, but the source may restart read-only until kingbus has \
+    persisted its role. See `kingbus candidates`.";
+
 /// What automatic failover does to the MySQL servers.
 #[derive(Debug, Default, Args)]
 pub(crate) struct PromotionArgs {
@@ -110,11 +113,22 @@ fn report(client: &Client, policy: &NewFailover, text: &str) -> Result<()> {
         ))
     })?;
     if is_role_unpersisted(&status) {
-        let text = "The policy is saved, but the source may restart read-only until kingbus has persisted \
-                    its role. See `kingbus candidates`.";
-        bail!(Incomplete(text.to_owned()));
+        bail!(Incomplete(UNPERSISTED_ROLE.to_owned()));
     }
     Ok(())
+}
+
+/// Returns the warnings about a policy that a settings file has just changed.
+pub(crate) fn check_outcome(client: &Client) -> Result<Vec<String>> {
+    let status = client.get(&endpoints::CANDIDATES)?;
+    let mut all = warnings(&status, &failover_text::policy_of(&status));
+    if status.promotes {
+        all.extend(fence_warning(client));
+    }
+    if is_role_unpersisted(&status) {
+        all.push(UNPERSISTED_ROLE.to_owned());
+    }
+    Ok(all)
 }
 
 /// Warns that a source from which kingbus is taken away may depend on it to take writes after a restart.

@@ -18,8 +18,8 @@ pub(crate) struct ConfirmArgs {
     /// Show the effect without changing anything
     #[arg(long)]
     dry_run: bool,
-    /// Do not ask for confirmation. Without a terminal, this is implied except for `stream delete` and
-    /// `replicas rebuild`
+    /// Do not ask for confirmation. Without a terminal, this is implied except for `stream delete`,
+    /// `replicas rebuild` and `settings apply --prune`
     #[arg(long, short)]
     yes: bool,
 }

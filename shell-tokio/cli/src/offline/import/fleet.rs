@@ -23,6 +23,7 @@ use super::{ImportArgs, import};
 use crate::binlog::archived_streams::{self, ArchivedStream, bucket_of};
 use crate::client::note;
 use crate::offline::stopped_node::{StoppedNode, config_of};
+use crate::settings::archived::recovery_advice;
 use crate::terminal::output::{detail, done};
 
 impl ImportArgs {
@@ -72,8 +73,9 @@ impl ImportArgs {
         fields["streams"] = imported.into();
         let text = format!(
             "Import complete. Start this node, and configure each source with `kingbus source set \
-             --stream {}`.",
-            self.stream.other().unwrap_or("NAME")
+             --stream {}`.\n{}",
+            self.stream.other().unwrap_or("NAME"),
+            recovery_advice()
         );
         done(&text, fields)
     }

@@ -22,8 +22,9 @@ use serde_json::json;
 use self::files::{File, Files};
 use self::offline::OfflineNode;
 use crate::binlog::archive::{block_on, open};
-use crate::binlog::archived_streams;
+use crate::binlog::archived_streams::{self, archive_id};
 use crate::offline::stopped_node::StreamArg;
+use crate::settings::archived::recovery_advice;
 use crate::terminal::output::done;
 use crate::terminal::progress::Progress;
 
@@ -98,17 +99,15 @@ impl ImportArgs {
             Some(_) => " Add other nodes with `kingbus members add`.",
             None => "",
         };
-        let text = format!(
+        let mut text = format!(
             "Import complete. Executed GTIDs: {executed}\nStart this node, and configure a source with \
              `kingbus source set` if there is one.{others}"
         );
+        if self.archive {
+            text += &format!("\n{}", recovery_advice());
+        }
         done(&text, json!({ "executed": executed.to_string() }))
     }
-}
-
-fn archive_id(text: &str) -> Result<ArchiveId> {
-    ArchiveId::parse(text.trim())
-        .context("expected a directory that `kingbus archive streams` lists")
 }
 
 /// Imports files and their schema history into one stream, and returns its executed GTIDs.

@@ -1,0 +1,83 @@
+//! Implements `kingbus settings`.
+
+mod apply;
+pub(crate) mod archived;
+mod diff;
+mod file;
+
+use anyhow::{Context as _, Result, ensure};
+use clap::Subcommand;
+use kingbus_admin_api::endpoints;
+use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_settings::HEADER;
+use serde_json::Value;
+
+use self::apply::ApplyArgs;
+use crate::client::fleet::Fleet;
+use crate::client::node_args::NodeArgs;
+use crate::client::{Client, ClientError};
+use crate::terminal::output::{is_json, pretty, say};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum SettingsCommand {
+    /// Print the settings of all streams as TOML, without secrets
+    ///
+    /// They are the servers, the failover policy, the retention limits, the accounts, the row index, the
+    /// query server and the sinks.
+    Export(NodeArgs),
+    /// Make the cluster match a settings file
+    ///
+    /// It checks the whole file and shows the differences first. It never changes which server is the
+    /// source, or where an existing sink is.
+    Apply(ApplyArgs),
+}
+
+impl SettingsCommand {
+    pub(crate) fn run(self) -> Result<()> {
+        match self {
+            SettingsCommand::Export(node) => export(&node),
+            SettingsCommand::Apply(apply) => apply.run(),
+        }
+    }
+}
+
+fn export(node: &NodeArgs) -> Result<()> {
+    let fleet = Fleet::open(&node.cluster)?;
+    if let Some(name) = &node.stream.stream {
+        let exists = fleet.names().contains(&name.as_str());
+        ensure!(
+            exists,
+            "There is no stream '{name}'. See `kingbus stream list`."
+        );
+        return print([fleet.ask_one(name, fetch)?]);
+    }
+    let mut responses = fleet.ask(fetch);
+    responses.require_all().context("nothing was exported")?;
+    let names = fleet.names().into_iter();
+    print(names.filter_map(|name| responses.received.remove(name)))
+}
+
+fn fetch(client: &Client) -> Result<String, ClientError> {
+    match client.call(&endpoints::EXPORT_SETTINGS) {
+        Ok(json) => Ok(json.parse()?.toml),
+        // A node that knows the route also knows its default stream.
+        Err(error) if error.code() == ErrorCode::NotFound && client.is_for_default_stream() => {
+            let text = "This node runs a version without `kingbus settings`. Upgrade it.";
+            Err(ClientError::Refused(Refusal::new(
+                ErrorCode::UpgradeRequired,
+                text,
+            )))
+        }
+        Err(error) => Err(error),
+    }
+}
+
+/// Prints the parts of several streams as one file.
+fn print(streams: impl IntoIterator<Item = String>) -> Result<()> {
+    let text = HEADER.to_owned() + &String::from_iter(streams);
+    if !is_json() {
+        return say(&text);
+    }
+    let value: Value = toml::from_str(&text).context("the settings are not valid TOML")?;
+    say(&pretty(&value))
+}
