@@ -2,7 +2,7 @@
 
 mod backup;
 mod binlog;
-mod booleans;
+pub mod booleans;
 mod cdc;
 mod client;
 mod cluster;
@@ -16,13 +16,13 @@ mod source;
 mod status;
 mod terminal;
 
-use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use anyhow::{Context as _, Result, anyhow, ensure};
+use anyhow::{Context as _, Result, ensure};
 use clap::{Args, FromArgMatches as _, Parser, Subcommand};
 use clap_complete::Shell;
+use kingbus_api::refusal::ErrorCode;
 use kingbus_daemon::logging;
 use kingbus_platform::config::{Config, Log, Record};
 use kingbus_store::node::identity::stored_uuid;
@@ -59,8 +59,8 @@ use self::source::SourceCommand;
 use self::source::candidates::CandidatesCommand;
 use self::source::failover::{FailoverCommand, SwitchoverArgs};
 use self::status::StatusArgs;
-use self::terminal::output;
 use self::terminal::output::done;
+use self::terminal::{failure, output};
 use crate::binlog::retention::RetentionCommand;
 use crate::cdc::consumers::ConsumersCommand;
 use crate::cdc::schema::SchemaCommand;
@@ -93,9 +93,9 @@ enum Command {
     },
     /// Run a node
     Serve {
-        /// Configuration file; see kingbus.example.toml
-        #[arg(long, value_name = "FILE")]
-        config: PathBuf,
+        /// Configuration file; see kingbus.example.toml [default: ./kingbus.toml or /etc/kingbus/kingbus.toml]
+        #[arg(long, value_name = "FILE", env = "KINGBUS_CONFIG")]
+        config: Option<PathBuf>,
         /// Record the node's inputs for debugging, with FILE-NAME for each named stream. They contain binlog
         #[arg(long, value_name = "FILE")]
         record: Option<PathBuf>,
@@ -221,21 +221,20 @@ impl<Verb: Subcommand, Options: Args> Resource<Verb, Options> {
 
 /// Runs the command on this process's command line.
 pub fn main() -> ExitCode {
-    match Cli::from_command_line().run() {
-        Ok(code) => ExitCode::from(code),
-        Err(error) => {
-            // The log may not be set up yet, and this message is for the user who ran the command.
-            let _ = writeln!(io::stderr(), "kingbus: {error:#}");
-            ExitCode::FAILURE
-        }
-    }
+    let result = Cli::from_command_line().run();
+    ExitCode::from(result.unwrap_or_else(|error| failure::report(&error)))
 }
 
 impl Cli {
     /// Parses the process's arguments. Exits after printing help or a usage error.
     fn from_command_line() -> Cli {
-        let matches =
-            booleans::parse(std::env::args_os().collect()).unwrap_or_else(|error| error.exit());
+        let matches = booleans::parse(std::env::args_os().collect()).unwrap_or_else(|error| {
+            if error.use_stderr() {
+                output::set_json(std::env::args_os().any(|argument| argument == "--json"));
+                failure::report_as_json(ErrorCode::InvalidRequest.as_str(), &error.to_string());
+            }
+            error.exit()
+        });
         let levels = std::iter::successors(Some(&matches), |outer| Some(outer.subcommand()?.1));
         if let Some(Ok(Some(name))) = levels
             .last()
@@ -249,6 +248,10 @@ impl Cli {
     /// Runs the command and returns the exit code. Print an error with `{:#}`, to include its causes.
     fn run(self) -> Result<u8> {
         output::set_json(self.json);
+        // Their output is a sequence of lines, in which an error could be taken for one more.
+        if matches!(self.command, Command::Serve { .. } | Command::Changes(_)) {
+            output::claim();
+        }
         let done = match self.command {
             Command::Init(init) => init.run(),
             Command::Convert(convert) => convert.run(),
@@ -260,6 +263,7 @@ impl Cli {
                 record,
                 record_mib_max,
             } => {
+                let config = config.unwrap_or_else(local_node::place);
                 let mut log = Log::of(&config);
                 log.json |= self.json;
                 logging::start(&log);
@@ -327,15 +331,7 @@ impl Cli {
             Command::RowIndex(index) => index.or(RowIndexCommand::Show).run(),
             Command::Schema(schema) => schema.or(SchemaCommand::Show).run(),
         };
-        let Err(error) = done else {
-            return Ok(0);
-        };
-        let text = output::in_own_stream(&format!("{error:#}"));
-        if error.is::<output::Incomplete>() {
-            client::note(&format!("kingbus: {text}"));
-            return Ok(output::Incomplete::EXIT_CODE);
-        }
-        Err(anyhow!(text))
+        done.map(|()| 0)
     }
 }
 

@@ -160,6 +160,7 @@ fn fetch(bucket: &Bucket, name: &str, output: &Path) -> Result<()> {
             !stdout().is_terminal(),
             "Redirect standard output, or name a file."
         );
+        crate::terminal::output::claim();
         download(bucket, backup, |block| Ok(stdout().write_all(block)?))?;
         return Ok(stdout().flush()?);
     }

@@ -20,6 +20,11 @@ pub(crate) enum ClientError {
          give its admin address with --admin or KINGBUS_ADMIN"
     )]
     Unreachable { address: String, reason: String },
+    #[error(
+        "{address} did not confirm the request: {reason}. It may still take effect, so check before you \
+         repeat it"
+    )]
+    Unconfirmed { address: String, reason: String },
     #[error("{address} does not support TLS. Use http:// for a kingbus 0.1 node")]
     NoTls { address: String },
     #[error("cannot verify {address}, so no request was sent: {reason}")]
@@ -56,6 +61,7 @@ impl ClientError {
             ClientError::TokenRejected { .. } | ClientError::TokenRequired { .. } => {
                 ErrorCode::Unauthorized
             }
+            ClientError::Unconfirmed { .. } => ErrorCode::Timeout,
             ClientError::Incompatible(_) => ErrorCode::Rejected,
             ClientError::Unreachable { .. }
             | ClientError::NoTls { .. }

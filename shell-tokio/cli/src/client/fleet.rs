@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::panic::resume_unwind;
 use std::sync::OnceLock;
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use kingbus_admin_api::cluster::NodeStatus;
 use kingbus_admin_api::endpoints;
 use kingbus_admin_api::headers::is_loopback;
-use kingbus_api::refusal::ErrorCode;
+use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::streams::{DEFAULT, NodeOverview};
 use kingbus_base::types::NodeId;
 use kingbus_log::members::configured;
@@ -18,6 +18,7 @@ use serde::Serialize;
 use super::node_args::{ClusterArgs, NodeArgs};
 use super::{Client, ClientError};
 use crate::status::fetch_status;
+use crate::terminal::failure;
 
 /// Well below the number of requests that an admin port serves at a time.
 const CONCURRENT_REQUESTS_MAX: usize = 8;
@@ -54,8 +55,10 @@ impl<T> Responses<T> {
             .iter()
             .map(|(name, error)| format!("stream '{name}': {error:#}"))
             .collect();
-        ensure!(lines.is_empty(), lines.join("\n"));
-        Ok(())
+        match self.errors.values().next() {
+            Some(first) => Err(Refusal::new(failure::code(first), lines.join("\n")).into()),
+            None => Ok(()),
+        }
     }
 }
 
@@ -173,7 +176,7 @@ impl<'a> Fleet<'a> {
                 Err(error) => format!("node {}: {error:#}", node.node),
             };
         }
-        bail!(failure)
+        Err(Refusal::unavailable(failure).into())
     }
 
     fn connect(&self, node: &NodeOverview) -> Result<Client> {

@@ -6,6 +6,7 @@ pub(crate) mod fleet;
 pub(crate) mod local_node;
 pub(crate) mod node_args;
 pub(crate) mod polling;
+mod selection;
 
 use std::error::Error as StdError;
 use std::io::{self, Write};
@@ -340,7 +341,14 @@ impl Client {
                         which has no source";
             WARNED.call_once(|| note(text));
         }
-        answer.map_err(|error| self.reason(&error))
+        answer.map_err(|error| match self.reason(&error) {
+            ClientError::Unreachable { address, reason }
+                if request.method() != "GET" && !error.is_connect() =>
+            {
+                ClientError::Unconfirmed { address, reason }
+            }
+            other => other,
+        })
     }
 
     fn read<R>(&self, mut answer: Response) -> Result<Json<R>, ClientError> {

@@ -5,8 +5,10 @@ use std::path::{Path, PathBuf};
 use anyhow::{Result, bail};
 use clap::Args;
 use kingbus_admin_api::headers::is_loopback;
+use kingbus_base::invalid::InvalidValue;
 use kingbus_platform::config::{ADMIN_DEFAULT, Config, user_input};
 
+use super::selection::choose;
 use super::{Client, Encryption, local_node, note};
 use crate::offline::stopped_node::StreamArg;
 use crate::option_files::{secret, text_of};
@@ -24,7 +26,7 @@ pub(crate) struct NodeArgs {
 
 impl NodeArgs {
     pub(crate) fn client(&self) -> Result<Client> {
-        Ok(self.cluster.client()?.in_stream(self.stream.stream.clone()))
+        choose(self.clients()?)
     }
 
     pub(crate) fn clients(&self) -> Result<Vec<Client>> {
@@ -40,10 +42,11 @@ impl NodeArgs {
 /// The options that select a node and authenticate to it.
 #[derive(Debug, Args)]
 pub(crate) struct ClusterArgs {
-    /// The node's admin address, as HOST (port 9306), HOST:PORT or a URL; https:// requires TLS [default:
-    /// admin.listen from the configuration file, or 127.0.0.1:9306]
-    #[arg(long, value_name = "ADDRESS", env = "KINGBUS_ADMIN", help_heading = HEADING)]
-    admin: Option<String>,
+    /// The node's admin address, as HOST (port 9306), HOST:PORT or a URL; https:// requires TLS. Of several,
+    /// the first that has a leader is used [default: admin.listen from the configuration file, or
+    /// 127.0.0.1:9306]
+    #[arg(long, value_name = "ADDRESS,...", env = "KINGBUS_ADMIN", help_heading = HEADING)]
+    admin: Vec<String>,
     /// File containing the admin token; or set KINGBUS_ADMIN_TOKEN [default: the token in the configuration
     /// file, for that node only]
     #[arg(long, value_name = "FILE", help_heading = HEADING)]
@@ -61,7 +64,7 @@ impl ClusterArgs {
     /// Selects the node with this configuration.
     pub(crate) fn of_config(file: &Path) -> ClusterArgs {
         ClusterArgs {
-            admin: None,
+            admin: Vec::new(),
             token_file: None,
             ca: None,
             config: Some(file.to_owned()),
@@ -80,12 +83,20 @@ impl ClusterArgs {
         is_meant.then(|| Config::load(&self.config()).ok())?
     }
 
-    /// Builds a client for the node. Fails if the arguments are invalid.
+    /// Builds a client for the node, or for one of several. Fails if the arguments are invalid.
     pub(crate) fn client(&self) -> Result<Client> {
-        if self.admin.as_ref().is_some_and(|list| list.contains(',')) {
-            bail!("--admin: only `kingbus changes` takes several nodes. Give one address");
+        choose(self.clients()?)
+    }
+
+    /// Fails if the node could be one of several, for a command that is about that very node.
+    pub(crate) fn require_one_node(&self) -> Result<()> {
+        if self.clients()?.len() > 1 {
+            bail!(InvalidValue::of(
+                "--admin",
+                "this command is about one node. Give only its address"
+            ));
         }
-        self.client_of(self.admin.as_deref())
+        Ok(())
     }
 
     /// Builds a client for each node in a comma-separated list. There is at least one.

@@ -10,7 +10,7 @@ use kingbus_base::text::printable;
 use serde_json::json;
 
 use crate::client::fleet::{Fleet, OfStream, ScopeArgs};
-use crate::client::note;
+use crate::terminal::failure;
 use crate::terminal::output::{in_own_stream, is_json, pretty, show};
 
 /// The same exit codes as `kingbus status --check`.
@@ -32,7 +32,7 @@ pub(crate) fn run(scope: &ScopeArgs) -> Result<u8> {
     let all = match response {
         Ok(all) => all,
         Err(error) => {
-            note(&format!("kingbus: {error:#}"));
+            failure::report(&error);
             return Ok(NO_ANSWER);
         }
     };
@@ -48,7 +48,7 @@ fn run_all(scope: &ScopeArgs) -> Result<u8> {
     let fleet = match Fleet::open(&scope.node.cluster) {
         Ok(fleet) => fleet,
         Err(error) => {
-            note(&format!("kingbus: {error:#}"));
+            failure::report(&error);
             return Ok(NO_ANSWER);
         }
     };

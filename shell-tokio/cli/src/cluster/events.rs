@@ -66,12 +66,12 @@ impl EventsArgs {
         let lines: String = newest.iter().map(line).collect();
         show(&format!("{header}{lines}"))?;
         match self.follow {
-            true => self.print_new(&client, ids(&all)),
+            true => self.print_new(client, ids(&all)),
             false => Ok(()),
         }
     }
 
-    fn print_new(&self, client: &Client, mut seen: BTreeSet<(u64, u64)>) -> Result<()> {
+    fn print_new(&self, mut client: Client, mut seen: BTreeSet<(u64, u64)>) -> Result<()> {
         let mut is_down = false;
         loop {
             sleep(POLL_INTERVAL);
@@ -86,6 +86,7 @@ impl EventsArgs {
                     if !std::mem::replace(&mut is_down, true) {
                         note(&error.to_string());
                     }
+                    client = self.scope.node.client().unwrap_or(client);
                 }
                 Err(error) => return Err(error.into()),
             }

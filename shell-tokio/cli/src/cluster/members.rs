@@ -198,7 +198,10 @@ impl MembersCommand {
                 change(&cluster.client()?, vec![update])?;
                 return message(&text);
             }
-            MembersCommand::Rejoin { node } => return rejoin(&node.client()?),
+            MembersCommand::Rejoin { node } => {
+                node.cluster.require_one_node()?;
+                return rejoin(&node.client()?);
+            }
             MembersCommand::Add {
                 node,
                 id,

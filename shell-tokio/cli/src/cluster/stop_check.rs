@@ -41,6 +41,7 @@ pub(crate) struct StopCheckArgs {
 
 impl StopCheckArgs {
     pub(super) fn run(&self) -> Result<()> {
+        self.cluster.require_one_node()?;
         let started = Instant::now();
         let mut reported = String::new();
         loop {

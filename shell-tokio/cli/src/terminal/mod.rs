@@ -1,6 +1,7 @@
 //! Prints results and progress, and asks for confirmation.
 
 pub(crate) mod confirm;
+pub(crate) mod failure;
 pub(crate) mod interrupt;
 pub(crate) mod output;
 pub(crate) mod output_file;

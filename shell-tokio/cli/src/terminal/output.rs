@@ -14,6 +14,9 @@ use crate::client::Json;
 /// Whether `--json` was given.
 static JSON: AtomicBool = AtomicBool::new(false);
 
+/// Whether standard output has been written to, or is reserved for data.
+static CLAIMED: AtomicBool = AtomicBool::new(false);
+
 /// The stream that the command acts on, if it names one.
 pub(crate) static STREAM: OnceLock<String> = OnceLock::new();
 
@@ -30,6 +33,15 @@ pub(crate) fn set_json(json: bool) {
 
 pub(crate) fn is_json() -> bool {
     JSON.load(Ordering::Relaxed)
+}
+
+/// Keeps an error's document out of standard output.
+pub(crate) fn claim() {
+    CLAIMED.store(true, Ordering::Relaxed);
+}
+
+pub(super) fn is_claimed() -> bool {
+    CLAIMED.load(Ordering::Relaxed)
 }
 
 pub(crate) fn pretty(value: &Value) -> String {
@@ -103,12 +115,14 @@ pub(crate) fn detail(text: &str) -> Result<()> {
 }
 
 pub(crate) fn say(text: &str) -> Result<()> {
+    claim();
     let said = std::io::stdout().write_all(text.as_bytes());
     said.context("cannot write to standard output")
 }
 
 /// Prints a report of which the reader may want only a part, as `head` and `grep -q` do.
 pub(crate) fn show(text: &str) -> Result<()> {
+    claim();
     match std::io::stdout().write_all(text.as_bytes()) {
         Err(error) if error.kind() != ErrorKind::BrokenPipe => {
             Err(anyhow!("cannot write to standard output: {error}"))

@@ -113,6 +113,7 @@ fn flush(sql: &mut Statements) -> Result<()> {
         let quoted = json!(sql.text).to_string();
         say(&quoted[1..quoted.len() - 1])?;
     } else {
+        crate::terminal::output::claim();
         std::io::stdout()
             .write_all(sql.text.as_bytes())
             .context("cannot write to standard output")?;
