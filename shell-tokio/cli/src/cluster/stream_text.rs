@@ -1,9 +1,9 @@
 //! Formats the overview of a cluster with several streams.
 
 use kingbus_api::alert::{AlertStatus, Severity};
-use kingbus_api::states::SourceState;
+use kingbus_api::states::{Commits, SourceState};
 use kingbus_api::streams::{
-    MergedAlert, Overview, StreamOverview, StreamState, with_stream_option,
+    FailoverReadiness, MergedAlert, Overview, StreamOverview, StreamState, with_stream_option,
 };
 use kingbus_platform::config::units;
 
@@ -14,14 +14,21 @@ const ROWS_MAX: usize = 20;
 const NAMES_MAX: usize = 5;
 
 pub(crate) fn overview(all: &Overview, colours: bool) -> String {
-    let mut out = text::alerts(&alerts(all), colours);
     let count = |is: fn(&&StreamOverview) -> bool| all.streams.iter().filter(is).count();
-    out += &format!(
-        "streams   {} ({} replicating, {} with alerts)\n\n",
-        all.streams.len(),
+    let total = all.streams.len();
+    let mut out = format!(
+        "streams   {total} ({} replicating, {} with alerts)\n\
+         commits   protected in {} of {total} streams\n\
+         failover  ready in {} of {total} streams\n\
+         restore   see `kingbus status --stream NAME`\n\n",
         count(|stream| stream.source_state == Some(SourceState::Streaming)),
         count(|stream| stream.severity.is_some()),
+        count(|stream| stream.commits == Some(Commits::Quorum)),
+        count(|stream| stream.failover == Some(FailoverReadiness::Ready)),
     );
+    if !all.alerts.is_empty() {
+        out += &(text::alerts(&alerts(all), colours) + "\n");
+    }
     let nodes = all.nodes.iter().map(|node| {
         let state = if node.reachable { "up" } else { "unreachable" };
         [
@@ -105,6 +112,8 @@ pub(crate) fn streams(all: &[StreamOverview]) -> String {
             joined(&stream.nodes),
             or_dash(stream.leader),
             or_dash(stream.source.as_ref()),
+            or_dash(stream.commits.map(protection)),
+            or_dash(stream.failover.map(FailoverReadiness::as_str)),
             or_dash(stream.lag_ms.map(|ms| format!("{} s", ms / 1_000))),
             stream.replicas.to_string(),
             units::bytes(stream.retained_bytes) + &quota.unwrap_or_default(),
@@ -113,10 +122,19 @@ pub(crate) fn streams(all: &[StreamOverview]) -> String {
         ]
     };
     let heads = [
-        "STREAM", "STATE", "NODES", "LEADER", "SOURCE", "LAG", "REPLICAS", "BINLOG", "PORT",
-        "ALERT",
+        "STREAM", "STATE", "NODES", "LEADER", "SOURCE", "COMMITS", "FAILOVER", "LAG", "REPLICAS",
+        "BINLOG", "PORT", "ALERT",
     ];
     table(heads, &all.iter().map(row).collect::<Vec<_>>())
+}
+
+fn protection(commits: Commits) -> &'static str {
+    match commits {
+        Commits::Quorum => "protected",
+        Commits::Asynchronous | Commits::OtherReplicas => "unprotected",
+        Commits::Blocked => "blocked",
+        Commits::MayBeBlocked | Commits::Unknown => "unknown",
+    }
 }
 
 pub(crate) fn joined(all: &[impl ToString]) -> String {

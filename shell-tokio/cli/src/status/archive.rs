@@ -1,19 +1,12 @@
 //! Formats the lines about the archive and its backups in `kingbus status`.
 
 use kingbus_admin_api::binlog::ArchiveStatus;
-use kingbus_admin_api::endpoints;
 
-use crate::client::Client;
-
-/// Returns the lines, or nothing if the node has no archive or cannot report on it.
-pub(crate) fn line(client: &Client) -> String {
-    let status = client.get(&endpoints::ARCHIVE);
-    status.ok().and_then(describe).unwrap_or_default()
-}
-
-fn describe(status: ArchiveStatus) -> Option<String> {
-    let restore = restore_line(&status);
-    let commits = (status.recoverable).and_then(|range| range.first_commit.zip(range.last_commit));
+/// Returns `None` if the node has no archive.
+pub(super) fn describe(status: &ArchiveStatus) -> Option<String> {
+    let range = status.recoverable.as_ref();
+    let commits =
+        range.and_then(|range| range.first_commit.as_ref().zip(range.last_commit.as_ref()));
     let state = match (status.files, commits) {
         (None, _) => "not listed yet".to_owned(),
         (Some(_), Some((first, last))) => format!("recoverable from {first:.19}Z to {last:.19}Z"),
@@ -24,13 +17,21 @@ fn describe(status: ArchiveStatus) -> Option<String> {
         Some(count @ 2..) => format!(", lag {count} transactions ({} s)", status.lag_seconds),
         Some(0) | None => String::new(),
     };
-    Some(format!(
-        "\narchive   {}, {state}{lag}\nrestore   {restore}\n",
-        status.url?
-    ))
+    Some(format!("{}, {state}{lag}", status.url.as_ref()?))
 }
 
-fn restore_line(status: &ArchiveStatus) -> String {
+pub(super) fn restore(status: Option<&ArchiveStatus>) -> String {
+    match status {
+        None => "unknown, because the node has not reported on its archive".to_owned(),
+        Some(status) if status.url.is_none() => "no archive, and so no backups".to_owned(),
+        Some(status) if status.files.is_none() => {
+            "unknown until the archive has been listed".to_owned()
+        }
+        Some(status) => restore_window(status),
+    }
+}
+
+fn restore_window(status: &ArchiveStatus) -> String {
     let usable = status
         .backups
         .iter()

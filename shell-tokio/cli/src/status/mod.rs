@@ -1,5 +1,6 @@
 //! Implements `kingbus status`, including `--watch` and `--check`.
 
+mod answers;
 mod archive;
 pub(crate) mod text;
 
@@ -20,6 +21,7 @@ use serde_json::json;
 use super::client::node_args::NodeArgs;
 use super::client::{Client, note};
 use super::cluster::stream_text;
+use super::terminal::failure;
 use super::terminal::output::{in_own_stream, is_json, json_only, pretty, response, say};
 
 /// Refresh interval of `--watch`.
@@ -58,29 +60,34 @@ impl StatusArgs {
         if self.check {
             return Ok(self.checked());
         }
-        let client = self.node.client()?;
+        let mut client = self.node.client()?;
         let colours = std::io::stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none();
-        let describe = |status: &NodeStatus| match &status.overview {
+        let describe = |client: &Client, status: &NodeStatus| match &status.overview {
             Some(all) => stream_text::overview(all, colours),
-            None => text::status(status, colours) + &archive::line(&client),
+            None => text::status(
+                status,
+                client.get(&endpoints::ARCHIVE).ok().as_ref(),
+                colours,
+            ),
         };
         if !self.watch {
             let status = client.call(&endpoints::STATUS)?;
-            return response(status, |status| describe(&status)).map(|()| 0);
+            return response(status, |status| describe(&client, &status)).map(|()| 0);
         }
         loop {
             // Keep watching: an unresponsive node may come back.
             let status = client.call(&endpoints::STATUS);
+            let has_failed = status.is_err();
             if is_json() {
                 let value = match status {
                     Ok(json) => json.value,
-                    Err(error) => json!({ "error": error.to_string() }),
+                    Err(error) => json!({ "code": error.code(), "error": error.to_string() }),
                 };
                 say(&format!("{value}\n"))?;
             } else {
                 let text = status
                     .and_then(|json| json.parse())
-                    .map(|status| describe(&status));
+                    .map(|status| describe(&client, &status));
                 let wipe = if colours { WIPE } else { "\n" };
                 say(&format!(
                     "{wipe}{}",
@@ -88,6 +95,9 @@ impl StatusArgs {
                 ))?;
             }
             sleep(PAUSE);
+            if has_failed {
+                client = self.node.client().unwrap_or(client);
+            }
         }
     }
 
@@ -95,7 +105,7 @@ impl StatusArgs {
         let status = match self.node.client().and_then(|client| fetch_status(&client)) {
             Ok(status) => status,
             Err(error) => {
-                note(&format!("kingbus: {error:#}"));
+                failure::report(&error);
                 return NO_ANSWER;
             }
         };

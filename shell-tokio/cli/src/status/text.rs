@@ -2,20 +2,21 @@
 
 use std::fmt::Write as _;
 
+use kingbus_admin_api::binlog::ArchiveStatus;
 use kingbus_admin_api::cluster::NodeStatus;
 use kingbus_admin_api::source::leaders_source;
 use kingbus_api::alert::{AlertStatus, Severity};
 use kingbus_api::failover::CheckCode;
 use kingbus_api::failover_stats::CandidateLag;
 use kingbus_api::report::Report;
-use kingbus_api::states::{Commits, DiskState, NodeRole, SourceState};
+use kingbus_api::states::{DiskState, NodeRole, SourceState};
 use kingbus_api::status::{DiskStatus, ReplicaStatus, SourceStatus, Status};
 use kingbus_base::text::printable;
 use kingbus_base::types::NodeId;
 use kingbus_log::members::configured;
 use kingbus_platform::config::units::{bytes, span};
 
-use crate::source::failover_text;
+use super::{answers, archive};
 
 /// A member is shown as unreachable after this long. Members report once a second.
 const UNREACHABLE_MS_SHOWN: u64 = 2_500;
@@ -26,6 +27,7 @@ pub(crate) fn alerts(all: &[AlertStatus], colours: bool) -> String {
     let mut out = String::new();
     for alert in all {
         let AlertStatus {
+            name,
             text,
             for_s,
             means,
@@ -34,17 +36,26 @@ pub(crate) fn alerts(all: &[AlertStatus], colours: bool) -> String {
         } = alert;
         let (severity, span) = (severity(alert.severity, colours), span(*for_s));
         let (text, indent) = (text.trim_end_matches('.'), " ".repeat(10));
-        out += &format!("{severity} {text} (for {span})\n{indent}{means}\n{indent}{todo}\n");
+        out +=
+            &format!("{severity} {text} (for {span}) [{name}]\n{indent}{means}\n{indent}{todo}\n");
     }
     out
 }
 
-/// Formats the status summary, alerts first.
-pub(crate) fn status(answer: &NodeStatus, colours: bool) -> String {
+/// Formats the four answers, the alerts, the node's own state and the table of nodes.
+pub(crate) fn status(
+    answer: &NodeStatus,
+    archive: Option<&ArchiveStatus>,
+    colours: bool,
+) -> String {
     let NodeStatus {
         status, admin_open, ..
     } = answer;
-    let mut out = alerts(&status.alerts, colours);
+    let answers = answers::lines(status, archive).map(|(name, text)| format!("{name:<9} {text}\n"));
+    let mut out = answers.concat() + "\n";
+    if !status.alerts.is_empty() {
+        out += &(alerts(&status.alerts, colours) + "\n");
+    }
     let mut line = |name: &str, text: String| {
         writeln!(out, "{name:<9} {text}").expect("text can be written to a string");
     };
@@ -77,14 +88,6 @@ pub(crate) fn status(answer: &NodeStatus, colours: bool) -> String {
             None => "yes".to_owned(),
         },
     );
-    line("source", source(status));
-    if leaders_source(status).host.is_some() {
-        line("commits", commits(leaders_source(status)).to_owned());
-    }
-    let failover = leaders_source(status).failover_state.as_ref();
-    if let Some(text) = failover.and_then(failover_text::overview) {
-        line("failover", text);
-    }
     line(
         "binlog",
         match status.binlog.file.as_str() {
@@ -141,6 +144,9 @@ pub(crate) fn status(answer: &NodeStatus, colours: bool) -> String {
     }
     for sink in &status.sinks {
         line("sink", crate::cdc::sink::describe(sink));
+    }
+    if let Some(text) = archive.and_then(archive::describe) {
+        line("archive", text);
     }
     if let Some(text) = admin_open {
         line("admin", text.clone());
@@ -352,21 +358,6 @@ pub(crate) fn retention(status: &Status) -> String {
         false => "from this node's configuration",
     };
     format!("{}; {by}", status.retention)
-}
-
-/// Says what commits on the source wait for.
-fn commits(source: &SourceStatus) -> &'static str {
-    match source.commits {
-        Commits::Unknown => "unknown, because kingbus is not connected to the source",
-        Commits::Quorum => "wait until a quorum has them on disk",
-        Commits::Asynchronous => "do not wait for kingbus",
-        Commits::OtherReplicas if source.semi_sync => {
-            "wait for either kingbus or another semi-sync replica, whichever acknowledges first"
-        }
-        Commits::OtherReplicas => "wait for other semi-sync replicas, and not for kingbus",
-        Commits::Blocked => "blocked, waiting for a semi-sync acknowledgement",
-        Commits::MayBeBlocked => "blocked if the source is running with semi-sync",
-    }
 }
 
 /// Formats the source's state as one line.
