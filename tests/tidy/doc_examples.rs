@@ -3,8 +3,7 @@
 
 use std::path::Path;
 
-use clap::Parser as _;
-use kingbus_cli::Cli;
+use kingbus_cli::booleans;
 use kingbus_harness::tree::{files, none, root};
 use kingbus_platform::config::Config;
 use toml::{Table, Value};
@@ -180,7 +179,7 @@ fn commands_on_pages_are_understood() {
         for line in block.lines.join("\n").replace("\\\n", " ").lines() {
             let Some(words) = command(line) else { continue };
             count += 1;
-            if let Err(error) = Cli::try_parse_from(&words) {
+            if let Err(error) = booleans::parse(words.into_iter().map(Into::into).collect()) {
                 wrong.push(format!("{}: {line}\n{error}", block.place));
             }
         }

@@ -245,7 +245,7 @@ impl Kind {
                 Warning,
                 "Commits return before kingbus has stored them, so they can be lost if the source dies.",
                 "Run `kingbus source enable-semi-sync` if semi-sync is off, or `kingbus source set \
-                 --no-semi-sync` if that is intended. After a semi-sync timeout, \
+                 --semi-sync=false` if that is intended. After a semi-sync timeout, \
                  MySQL replicates asynchronously until kingbus has caught up. If another tool \
                  relies on a semi-sync standby for its failover, kingbus must not acknowledge.",
             ),
@@ -352,7 +352,7 @@ impl Kind {
                 Warning,
                 "Commits no longer wait for a quorum, so a failover can lose acknowledged transactions.",
                 "Load and enable the semi-sync plugin on the source. To replicate asynchronously from \
-                 now on, run `kingbus source set` with `--no-semi-sync`.",
+                 now on, run `kingbus source set` with `--semi-sync=false`.",
             ),
             Kind::HookFailed => (
                 "hook-failed",
@@ -448,7 +448,7 @@ impl Kind {
                 "sink-unfenced",
                 Warning,
                 "Changes are still delivered, but a delayed request can leave a key with an older value.",
-                "Fix the reported cause, or accept the risk with `kingbus sink set NAME --fencing false`.",
+                "Fix the reported cause, or accept the risk with `kingbus sink set NAME --fencing=false`.",
             ),
             Kind::SinkDeadLetters => (
                 "sink-dead-letters",

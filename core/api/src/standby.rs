@@ -8,4 +8,4 @@ pub const RISK: &str = "kingbus acknowledges commits in place of another semi-sy
     failover to that replica can lose acknowledged commits.";
 
 pub const REMEDY: &str = "If a managed service or another tool may promote it, run `kingbus source \
-    set --no-semi-sync`. Otherwise disable semi-sync on that replica.";
+    set --semi-sync=false`. Otherwise disable semi-sync on that replica.";

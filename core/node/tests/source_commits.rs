@@ -190,7 +190,7 @@ fn alert_says_how_to_stop_acknowledging_in_place_of_a_standby() {
     assert!(
         alerts
             .iter()
-            .any(|alert| alert.text.contains("--no-semi-sync")),
+            .any(|alert| alert.text.contains("--semi-sync=false")),
         "{alerts:?}"
     );
 }

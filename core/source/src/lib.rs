@@ -286,7 +286,7 @@ pub fn lost_text(lost: &GtidSet) -> String {
 pub fn purged_text(missing: &GtidSet) -> String {
     format!(
         "the source has purged transactions that kingbus needs: {missing}. Use a source that has them, or \
-         start over with an empty cluster. To skip them, run `kingbus source set --start` with these \
+         start over with an empty cluster. To skip them, run `kingbus source set --after` with these \
          GTIDs; replicas that need them then get error 1236"
     )
 }

@@ -36,12 +36,12 @@ const INTERVALS_REMEDY: &str = "Give each server that writes its own gtid_domain
 pub(crate) enum SequenceError {
     #[error(
         "{gtid} follows {end}, so it was written without gtid_strict_mode. Sequence numbers must rise. \
-         Create a new stream with --start now"
+         Create a new stream with --after latest"
     )]
     NotRising { gtid: Gtid, end: Gtid },
     #[error(
         "the GTIDs have jumped or changed server {INTERVALS_MAX} times, which is the limit. \
-         {INTERVALS_REMEDY}. Then create a new stream with --start now"
+         {INTERVALS_REMEDY}. Then create a new stream with --after latest"
     )]
     TooManyIntervals,
 }

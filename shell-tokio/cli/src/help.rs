@@ -91,7 +91,7 @@ kingbus recover --config kingbus.toml --force-new-cluster
 kingbus binlogs
 kingbus find '10 minutes ago'
 kingbus find --text 'DROP TABLE orders'
-kingbus dump --output-dir binlogs --from '2 hours ago'
+kingbus dump --output-dir binlogs --since '2 hours ago'
 kingbus backup
 kingbus backup create --host db2 --user backup --password-file backup.password
 kingbus backup fetch backup-20270102-030000-1a2b --output backup.sql

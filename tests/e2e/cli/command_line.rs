@@ -1,12 +1,16 @@
 //! Tests the conventions that all commands share: `--json`, table headers and released spellings.
 
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpListener;
 use std::process::Command;
+use std::thread;
 
 use kingbus_harness::kingbus::Cluster;
-use kingbus_harness::mysqld::REPL;
+use kingbus_harness::mysqld::{REPL, Version};
+use kingbus_harness::operator::Operator;
 use kingbus_harness::scratch::Scratch;
 use kingbus_harness::topology::Topology;
-use kingbus_harness::{binaries, http, wait};
+use kingbus_harness::{binaries, http, ports, wait};
 use serde_json::{Deserializer, Value, json};
 
 #[test]
@@ -165,4 +169,87 @@ fn file_as_data_directory_and_placeholder_secret_are_reported() {
             "{served}"
         );
     }
+}
+
+#[test]
+fn failure_has_its_code_in_json_and_keeps_its_exit_code() {
+    let scratch = Scratch::new("json-errors");
+    let cluster = Cluster::start(&scratch, 1);
+    let operator = Operator::of(&scratch, &cluster.nodes[0], Version::V8_4);
+    let nobody = format!("--admin 127.0.0.1:{}", ports::free());
+    for (line, exit_code, code) in [
+        ("sink show none".to_owned(), 1, "not_found"),
+        ("purge".to_owned(), 2, "invalid_request"),
+        (format!("members {nobody}"), 1, "unavailable"),
+        (format!("status --check {nobody}"), 2, "unavailable"),
+    ] {
+        let outcome = operator
+            .run(&format!("{line} --json"))
+            .expect(exit_code, "");
+        let error = outcome.json();
+        assert_eq!(error["code"], code, "{line}");
+        assert!(
+            outcome
+                .errors
+                .contains(error["error"].as_str().expect("a text").trim_end())
+        );
+    }
+}
+
+#[test]
+fn command_uses_a_node_that_responds_and_never_repeats_a_change_at_another() {
+    let scratch = Scratch::new("several-nodes");
+    let cluster = Cluster::start(&scratch, 1);
+    let node = &cluster.nodes[0];
+    let operator = Operator::of(&scratch, node, Version::V8_4);
+    let alive = format!("127.0.0.1:{}", node.admin());
+    let list = format!("--admin 127.0.0.1:{},{alive}", ports::free());
+    operator
+        .run(&format!("retention set --age 7d {list}"))
+        .expect(0, &format!("Using the node at {alive}"));
+    let status = operator
+        .run(&format!("status {list}"))
+        .expect(0, "age 7 days")
+        .output;
+    let names = status
+        .lines()
+        .take(4)
+        .filter_map(|line| line.split(' ').next());
+    assert_eq!(
+        Vec::from_iter(names),
+        ["source", "commits", "failover", "restore"]
+    );
+    operator
+        .run(&format!("members rejoin {list}"))
+        .expect(1, "about one node");
+
+    // This one reports a leader, and then drops the connection that carries the change.
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let failing = listener.local_addr().expect("an address");
+    let status = node.call("GET", "/status", "").body;
+    thread::spawn(move || {
+        for mut client in listener.incoming().flatten() {
+            let lines = BufReader::new(&client).lines().map_while(Result::ok);
+            let head = Vec::from_iter(lines.take_while(|line| !line.is_empty()));
+            if head
+                .first()
+                .is_some_and(|line| line.starts_with("GET /status"))
+            {
+                let _ = write!(
+                    client,
+                    "HTTP/1.1 200 OK\r\nconnection: close\r\n\r\n{status}"
+                );
+            }
+        }
+    });
+    let line = format!("row-index set shop.* --json --admin {failing} --admin {alive}");
+    let outcome = operator.run(&line).expect(1, "may still take effect");
+    assert_eq!(outcome.json()["code"], "timeout");
+    assert!(
+        !operator
+            .run("settings export")
+            .expect(0, "")
+            .output
+            .contains("row_index")
+    );
 }

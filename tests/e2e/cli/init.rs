@@ -436,8 +436,12 @@ fn semi_sync_of_a_standby_is_not_weakened_in_silence() {
         &["source", "set", "--host", &address, "--user", REPL],
         Some(REPL),
     );
-    assert!(output.contains("--no-semi-sync"), "{output}");
+    assert!(output.contains("--semi-sync=false"), "{output}");
     node.wait_output(&["status"], "either kingbus or");
-    node.succeeds(&["source", "set", "--no-semi-sync"]);
-    node.wait_output_without(&["doctor"], "kingbus does not acknowledge", "-semi-sync`");
+    node.succeeds(&["source", "set", "--semi-sync=false"]);
+    node.wait_output_without(
+        &["doctor"],
+        "kingbus does not acknowledge",
+        "--semi-sync=false`",
+    );
 }

@@ -38,7 +38,7 @@ fn broken_settings_are_refused_and_a_switchover_can_be_canceled() {
         &["leader", "transfer"],
         &["members", "demote", &leader_id],
         &["members", "drain", &leader_id],
-        &["source", "set", "--no-semi-sync"],
+        &["source", "set", "--semi-sync=false"],
         &["source", "set", "--user", "typo", "--force"],
         &["source", "set", "--host", &set.address(1), "--force"],
     ] {
@@ -60,7 +60,7 @@ fn broken_settings_are_refused_and_a_switchover_can_be_canceled() {
         &set.source_fails(&["set", "--host", &set.address(1), "--dry-run"]),
         &["is a replica of kingbus"],
     );
-    set.source(&["set", "--no-semi-sync", "--dry-run"]);
+    set.source(&["set", "--semi-sync=false", "--dry-run"]);
     assert_contains(&set.source(&["show"]), &["semi_sync: true"]);
     write(source);
     let absent = format!("127.0.0.1:{}", ports::free());
@@ -100,10 +100,10 @@ fn broken_settings_are_refused_and_a_switchover_can_be_canceled() {
     follow(candidate, &[source.port()]);
     set.wait_alert("source-does-not-wait", "Another semi-sync replica");
     set.source(&["failover", "--after", "1h"]);
-    set.wait_alert("source-does-not-wait", "--no-semi-sync");
+    set.wait_alert("source-does-not-wait", "--semi-sync=false");
     assert_contains(
         &set.follower().command(&["doctor"], None).0,
-        &["--no-semi-sync"],
+        &["--semi-sync=false"],
     );
     set.follower().eventually(&["failover", "disable"]);
 

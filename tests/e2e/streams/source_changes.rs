@@ -33,7 +33,7 @@ fn alias_of_a_taken_source_is_refused_and_a_forced_one_can_be_reverted() {
             node,
             &format!("source set --stream b {}", options("127.0.0.1", &b)),
         );
-        assert!(!reverted.contains("--no-semi-sync"), "{reverted}");
+        assert!(!reverted.contains("--semi-sync=false"), "{reverted}");
     }
 
     refused(

@@ -442,7 +442,8 @@ impl Checker<'_> {
             self.checks.warn(CheckCode::SemiSync, text);
         }
         if is_used && self.topology.wanted_semi_sync(self.server).is_none() {
-            let text = "Was added with --no-semi-sync, so its commits would not wait for kingbus.";
+            let text =
+                "Was added with --semi-sync=false, so its commits would not wait for kingbus.";
             self.checks.warn(CheckCode::SemiSync, text.to_owned());
         } else if is_used && !self.seen.has_semi_sync_plugin() {
             let name = self.seen.release().semi_sync_role();

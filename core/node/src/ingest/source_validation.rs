@@ -122,7 +122,7 @@ impl IngestHandler<'_> {
                 let (start, end) = (set.position(), facts.executed.position());
                 let text = format!(
                     "the start position {start} is not in the history of this MariaDB source, \
-                     which is at {end}. Correct it with `kingbus source set --start`"
+                     which is at {end}. Correct it with `kingbus source set --after`"
                 );
                 Err(text.into())
             }
@@ -314,7 +314,7 @@ fn check_has_all(have: &GtidSet, facts: &SourceFacts) -> Result<(), Failure> {
         });
         let hint = match is_deleted && !domains.is_empty() {
             true => {
-                ". After DELETE_DOMAIN_ID, which is not supported, create a new stream with --start now"
+                ". After DELETE_DOMAIN_ID, which is not supported, create a new stream with --after latest"
             }
             false => "",
         };

@@ -33,7 +33,7 @@ pub(crate) struct DumpArgs {
     #[arg(long, alias = "to", value_name = "DIR")]
     output_dir: PathBuf,
     /// Start at a GTID, SCN, time, FILE or FILE:OFFSET, or skip a GTID set [default: earliest]
-    #[arg(long, value_name = "POSITION")]
+    #[arg(long = "since", alias = "from", value_name = "POSITION")]
     from: Option<String>,
     /// Stop after a GTID, SCN, FILE or GTID set, or before a time or FILE:OFFSET [default: latest]
     #[arg(long, value_name = "POSITION")]
@@ -49,7 +49,7 @@ impl DumpArgs {
                 .map_or(Ok(None), |text| bound(&client, text, side));
             found.with_context(|| option.to_owned())
         };
-        let from = bound("--from", &self.from, Side::From)?;
+        let from = bound("--since", &self.from, Side::From)?;
         let until = bound("--until", &self.until, Side::Until)?.map(|(until, _)| until);
         let (from, is_first) = from.unzip();
         let mut files = RemoteFile::own(&client)?;
@@ -62,7 +62,7 @@ impl DumpArgs {
         let files = choose(&files, from.as_ref(), until.as_ref())?;
         if is_first == Some(true) && !files[0].before.is_empty() {
             bail!(
-                "--from: the binlog from then is no longer available. It starts with {}.",
+                "--since: the binlog from then is no longer available. It starts with {}.",
                 files[0].name
             );
         }
@@ -211,7 +211,7 @@ fn choose<'a>(
 fn check_covers(from: &Bound, files: &[RemoteFile]) -> Result<()> {
     match (from, files.first()) {
         (Bound::Gtids(has), Some(first)) if !has.contains_set(&first.before) => Err(anyhow!(
-            "--from: these transactions are purged and not in the set: {}",
+            "--since: these transactions are purged and not in the set: {}",
             first.before.minus(has)
         )),
         (Bound::Place(place), _) if files.iter().all(|file| file.name != place.file) => {

@@ -35,7 +35,13 @@ pub(crate) struct FindArgs {
     #[arg(long, conflicts_with = "what")]
     text: Option<String>,
     /// Number of statements to find, newest first
-    #[arg(long, value_name = "N", default_value_t = 1, conflicts_with = "what")]
+    #[arg(
+        long = "limit",
+        alias = "count",
+        value_name = "COUNT",
+        default_value_t = 1,
+        conflicts_with = "what"
+    )]
     #[arg(value_parser = clap::value_parser!(u16).range(1..=1000))]
     count: u16,
 }

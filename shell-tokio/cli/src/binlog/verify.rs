@@ -16,6 +16,7 @@ use sha2::{Digest, Sha256};
 
 use super::archive::{self, block_on};
 use super::remote_files::RemoteFile;
+use crate::booleans::BooleanArg as _;
 use crate::client::Client;
 use crate::client::fleet::Fleet;
 use crate::client::node_args::NodeArgs;
@@ -39,8 +40,10 @@ pub(crate) struct VerifyArgs {
     /// Maximum bytes per second, such as 200MB [default: 50MB, or unlimited with --offline]
     #[arg(long, value_name = "SIZE")]
     rate: Option<String>,
-    /// Skip the archive
-    #[arg(long)]
+    /// Check the archive too [default: true]
+    #[arg(long, boolean(), conflicts_with = "no_archive")]
+    archive: Option<bool>,
+    #[arg(long, hide = true)]
     no_archive: bool,
     /// Check all streams that this running node stores
     #[arg(long, conflicts_with_all = ["stream", "offline"])]
@@ -64,11 +67,15 @@ impl VerifyArgs {
         output::verified("No corruption or gaps found.", &wrong)
     }
 
+    fn checks_archive(&self) -> bool {
+        self.archive.unwrap_or(!self.no_archive)
+    }
+
     fn offline(&self, rate: Option<u64>) -> Result<Vec<String>> {
         let config = Config::load(&self.node.cluster.config())?;
         let (mut wrong, oldest) = inspect_log::inspect(&config, &self.node.stream, rate)?;
         let config = self.node.stream.config(&config)?;
-        if let Some(given) = config.archive.filter(|_| !self.no_archive) {
+        if let Some(given) = config.archive.filter(|_| self.checks_archive()) {
             let found = block_on(async {
                 archive::verify(&Bucket::open(&given)?, oldest.as_ref(), rate).await
             });
@@ -102,7 +109,7 @@ impl VerifyArgs {
     /// enclosing record.
     fn online(&self, client: &Client, rate: u64) -> Result<Vec<String>> {
         let (own, mut archived, mut wrong) = (RemoteFile::own(client)?, Vec::new(), Vec::new());
-        if !self.no_archive {
+        if self.checks_archive() {
             archived = RemoteFile::archived(client)
                 .map_err(|error| wrong.push(format!("{error:#}")))
                 .unwrap_or_default();

@@ -23,6 +23,7 @@ use super::members_preview::{names, without_quorum};
 use super::stream_preview;
 use super::stream_rollback::roll_back;
 use super::stream_text::{self, joined};
+use crate::booleans::BooleanArg as _;
 use crate::client::node_args::ClusterArgs;
 use crate::client::polling::poll_after_change;
 use crate::client::{Client, note};
@@ -110,9 +111,17 @@ pub(crate) struct PlaceArgs {
     /// Number of nodes: 3, 5, or 1 without redundancy [default: 3, or as before]
     #[arg(long, value_name = "N")]
     copies: Option<usize>,
-    /// Do not wait for the change to complete
-    #[arg(long)]
+    /// Wait for the change to complete [default: true]
+    #[arg(long, boolean(), conflicts_with = "no_wait")]
+    wait: Option<bool>,
+    #[arg(long, hide = true)]
     no_wait: bool,
+}
+
+impl PlaceArgs {
+    fn waits(&self) -> bool {
+        self.wait.unwrap_or(!self.no_wait)
+    }
 }
 
 #[derive(Debug, Args)]
@@ -179,14 +188,14 @@ impl StreamCommand {
             } => {
                 let client = stream.cluster.client()?;
                 let body = StreamMove {
-                    nodes: place.nodes,
+                    nodes: place.nodes.clone(),
                     copies: place.copies,
                 };
                 if !stream_preview::confirm_move(&client, &stream.name, &body, &confirm)? {
                     return Ok(());
                 }
                 client.call(&endpoints::MOVE_STREAM.of(&stream.name).body(&body))?;
-                stream.await_placement(&client, place.no_wait)
+                stream.await_placement(&client, place.waits())
             }
             StreamCommand::Rebuild { stream, node } => {
                 let client = stream.cluster.client()?;
@@ -238,7 +247,7 @@ impl Target {
                     || stream.nodes.contains(&node.node) == stream.serving.contains(&node.node)
             });
             let outcome = match (stream.source_state, failure) {
-                _ if place.no_wait => String::new(),
+                _ if !place.waits() => String::new(),
                 (Some(SourceState::Streaming), _) if is_served => {
                     if let Some(warning) = standby_warning(&client.in_stream(Some(name.clone()))) {
                         note(&with_stream_option(&warning, name));
@@ -295,7 +304,7 @@ impl Target {
         done(&text, json!(stream))
     }
 
-    fn await_placement(&self, client: &Client, no_wait: bool) -> Result<()> {
+    fn await_placement(&self, client: &Client, waits: bool) -> Result<()> {
         let name = &self.name;
         let before = overview_after_change(client)?;
         for node in before.nodes.iter().filter(|node| !node.reachable) {
@@ -308,12 +317,12 @@ impl Target {
         }
         let all = wait(client, |all| {
             let stream = self.find(all)?;
-            let is_waiting = !no_wait && stream.state != StreamState::Ready;
+            let is_waiting = waits && stream.state != StreamState::Ready;
             Ok(is_waiting.then(|| format!("The stream '{name}' is moving to {}", nodes(stream))))
         })?;
         let (stream, verb) = (
             self.find(&all)?,
-            if no_wait { "is moving to" } else { "is on" },
+            if waits { "is on" } else { "is moving to" },
         );
         if stream.nodes.len() == 1 && all.nodes.len() > 1 {
             note("warning: the stream has only one copy, which is lost with that node's disk");

@@ -23,7 +23,7 @@ pub(super) fn roll_back(args: &ClusterArgs, stream: &StreamOverview) -> String {
     match result {
         Ok(true) => format!(
             "The stream '{name}' was not created. Run the command again once that is fixed, or add \
-             --no-wait for a stream that keeps trying."
+             --wait=false for a stream that keeps trying."
         ),
         Ok(false) => format!(
             "The stream '{name}' exists and keeps trying. Correct it with `kingbus source set --stream \

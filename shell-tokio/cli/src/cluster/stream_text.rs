@@ -19,7 +19,7 @@ pub(crate) fn overview(all: &Overview, colours: bool) -> String {
     let mut out = format!(
         "streams   {total} ({} replicating, {} with alerts)\n\
          commits   protected in {} of {total} streams\n\
-         failover  ready in {} of {total} streams\n\
+         failover  enabled, with a usable candidate, in {} of {total} streams\n\
          restore   see `kingbus status --stream NAME`\n\n",
         count(|stream| stream.source_state == Some(SourceState::Streaming)),
         count(|stream| stream.severity.is_some()),

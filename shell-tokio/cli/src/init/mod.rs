@@ -182,7 +182,7 @@ impl Outcome {
             .context("cannot start the async runtime")?;
         loop {
             let config = self.read()?;
-            let Some(source) = config.source.as_ref().filter(|_| !args.no_check) else {
+            let Some(source) = config.source.as_ref().filter(|_| args.is_checked()) else {
                 return Ok(None);
             };
             let keys = Keys::new(&Secret::new(""));
@@ -202,7 +202,7 @@ impl Outcome {
             };
             let Some(terminal) = &questions.0 else {
                 bail!(
-                    "{text}\nNothing was written. Use --no-check to write the configuration anyway"
+                    "{text}\nNothing was written. Use --check=false to write the configuration anyway"
                 );
             };
             note(&format!("\n{text}\n\n"));

@@ -9,6 +9,7 @@ use kingbus_platform::secret::Secret;
 
 use super::prompts::Questions;
 use super::render::{Account, Source, quoted};
+use crate::booleans::BooleanArg as _;
 use crate::option_files::secret;
 
 const MYSQL_PORT: u16 = 3306;
@@ -27,8 +28,8 @@ pub(crate) struct SourceArgs {
     /// File containing that account's password; or set KINGBUS_SOURCE_PASSWORD
     #[arg(long, value_name = "FILE")]
     source_password_file: Option<PathBuf>,
-    /// Where to start replicating: earliest, now, or after a GTID set [default: earliest]
-    #[arg(long, value_name = "POSITION")]
+    /// Where to start replicating: earliest, latest, or after a GTID set [default: earliest]
+    #[arg(long = "after", alias = "start", value_name = "POSITION")]
     start: Option<String>,
     /// disabled, preferred, required, verify_ca or verify_identity, as with mysql [default: preferred, or
     /// verify_ca with --ssl-ca]
@@ -49,9 +50,11 @@ pub(crate) struct SourceArgs {
     /// Accept any RSA public key that the source sends. Use only on a trusted network
     #[arg(long)]
     get_public_key: bool,
-    /// Write the configuration without testing the source
-    #[arg(long)]
-    pub no_check: bool,
+    /// Test the source before writing the configuration [default: true]
+    #[arg(long, boolean(), conflicts_with = "no_check")]
+    check: Option<bool>,
+    #[arg(long, hide = true)]
+    no_check: bool,
     /// The kingbus 0.8 node's password, used if no other is given.
     #[arg(skip)]
     pub known_password: Option<Secret>,
@@ -64,6 +67,10 @@ pub(crate) struct SourceArgs {
 }
 
 impl SourceArgs {
+    pub(super) fn is_checked(&self) -> bool {
+        self.check.unwrap_or(!self.no_check)
+    }
+
     /// Returns the password, if one was given.
     pub(crate) fn password(&self) -> Result<Option<Secret>> {
         let file = self.source_password_file.as_ref();

@@ -17,6 +17,7 @@ use super::policy::{PolicyChangeArgs, PromotionArgs, set_policy};
 use crate::binlog::listings;
 use crate::client::node_args::NodeArgs;
 use crate::client::{Client, note};
+use crate::terminal::confirm::ask;
 use crate::terminal::interrupt::say_on_interrupt;
 use crate::terminal::output::{detail, done, message, response};
 
@@ -62,6 +63,9 @@ pub(crate) struct SwitchoverArgs {
     /// Cancel the switchover in progress. Ctrl-C only stops waiting for it
     #[arg(long, conflicts_with_all = ["to", "dry_run", "force", "attach_old_source"])]
     cancel: bool,
+    /// Do not ask for confirmation. The command asks only on a terminal, and if no server is named
+    #[arg(long, short)]
+    yes: bool,
 }
 
 impl FailoverCommand {
@@ -118,6 +122,10 @@ impl SwitchoverArgs {
             self.announce(&client);
         }
         if !self.dry_run && !self.cancel {
+            // Other commands that are a bare noun only show something.
+            if self.to.is_none() && !self.yes {
+                ask("Make the best candidate the source now?")?;
+            }
             say_on_interrupt(
                 "The switchover continues. To stop it, run `kingbus switchover --cancel`.",
             );

@@ -10,7 +10,7 @@ pub(crate) mod tls_args;
 use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, anyhow, bail};
-use clap::{Args, Subcommand};
+use clap::{Args, Subcommand, ValueEnum};
 use kingbus_admin_api::endpoints;
 use kingbus_admin_api::source::{Precheck, SourceSettings, leaders_source};
 use kingbus_api::refusal::ErrorCode;
@@ -24,6 +24,7 @@ use self::candidates::{AddArgs, CandidatesCommand, RemoveArgs};
 use self::failover::{FailoverCommand, SwitchoverArgs};
 use self::policy::PromotionArgs;
 use super::binlog::listings;
+use super::booleans::BooleanArg as _;
 use super::client::node_args::NodeArgs;
 use super::client::{Client, is_unset, note};
 use super::option_files::{optional_text, secret};
@@ -126,14 +127,13 @@ pub(crate) struct SourceArgs {
     /// File containing the password; or set KINGBUS_SOURCE_PASSWORD
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
-    /// Where an empty cluster starts replicating: earliest, now, or after a GTID set [default: earliest]
-    #[arg(long, value_name = "POSITION")]
+    /// Where an empty cluster starts replicating: earliest, latest, or after a GTID set [default: earliest]
+    #[arg(long = "after", alias = "start", value_name = "POSITION")]
     start: Option<String>,
-    /// Acknowledge transactions as a semi-sync replica (the default)
-    #[arg(long, conflicts_with = "no_semi_sync")]
-    semi_sync: bool,
-    /// Replicate asynchronously
-    #[arg(long)]
+    /// Acknowledge transactions as a semi-sync replica [default: true]
+    #[arg(long, boolean(), conflicts_with = "no_semi_sync")]
+    semi_sync: Option<bool>,
+    #[arg(long, hide = true)]
     no_semi_sync: bool,
     /// Connection compression: zlib, zstd, uncompressed, or a comma-separated list in order of preference
     /// [default: uncompressed]
@@ -155,18 +155,32 @@ pub(crate) struct SourceArgs {
     /// Private key of the client certificate
     #[arg(long, value_name = "FILE")]
     ssl_key: Option<PathBuf>,
-    /// Stop presenting a client certificate
-    #[arg(long, conflicts_with_all = ["ssl_cert", "ssl_key"])]
+    #[arg(long, hide = true, conflicts_with_all = ["ssl_cert", "ssl_key"])]
     no_ssl_cert: bool,
     /// The source's RSA public key (public_key.pem), which encrypts the password when TLS is not used
     #[arg(long, value_name = "FILE")]
     public_key: Option<PathBuf>,
     /// Accept any RSA public key that the source sends. Use only on a trusted network
-    #[arg(long)]
-    get_public_key: bool,
-    /// Undo --public-key or --get-public-key
-    #[arg(long, conflicts_with_all = ["public_key", "get_public_key"])]
+    #[arg(long, boolean())]
+    get_public_key: Option<bool>,
+    #[arg(long, hide = true, conflicts_with_all = ["public_key", "get_public_key"])]
     no_public_key: bool,
+    /// Remove settings: ssl-cert with its key, or public-key
+    #[arg(
+        long,
+        value_name = "OPTIONS",
+        value_delimiter = ',',
+        hide_possible_values = true
+    )]
+    unset: Vec<Removable>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Removable {
+    #[value(alias = "ssl_cert")]
+    SslCert,
+    #[value(alias = "public_key")]
+    PublicKey,
 }
 
 impl SourceCommand {
@@ -252,7 +266,8 @@ fn set(client: &Client, source: &SourceArgs, force: bool, stall: &StallArgs) -> 
         bail!("Nothing to change. Give an option, or set KINGBUS_SOURCE_PASSWORD.");
     }
     let current = current_source(client);
-    let leaves = |current: &SourceStatus| source.no_semi_sync || is_other_server(&body, current);
+    let leaves =
+        |current: &SourceStatus| body.semi_sync == Some(false) || is_other_server(&body, current);
     let blocks_commits = current
         .as_ref()
         .is_ok_and(|current| current.commits == Commits::Quorum && leaves(current));
@@ -423,27 +438,33 @@ impl SourceArgs {
     /// Builds a request with the given options only.
     pub(crate) fn body(&self) -> Result<NewSource> {
         if let Some(start) = &self.start {
-            parse_start(start).context("--start")?;
+            parse_start(start).context("--after")?;
         }
         let variable = "KINGBUS_SOURCE_PASSWORD";
         let password = secret(self.password_file.as_ref(), "--password-file", variable)?;
         if password.is_none() && self.is_complete() {
             bail!("a password is required. Use --password-file FILE, or set {variable}");
         }
-        let flag = |on: bool, off: bool| (on || off).then_some(on);
+        let removes_certificate = self.no_ssl_cert || self.unset.contains(&Removable::SslCert);
+        let removes_public_key = self.no_public_key || self.unset.contains(&Removable::PublicKey);
+        if removes_certificate && self.ssl_cert.is_some()
+            || removes_public_key && self.public_key.is_some()
+        {
+            bail!("--unset: a setting cannot be both given and removed");
+        }
         let options = NewSource {
             start: self.start.clone(),
-            semi_sync: flag(self.semi_sync, self.no_semi_sync),
+            semi_sync: self.semi_sync.or(self.no_semi_sync.then_some(false)),
             compression_algorithms: self.compression_algorithms.clone(),
             zstd_compression_level: self.zstd_compression_level,
             ssl_mode: self.ssl_mode.clone(),
             ssl_ca: optional_text(&self.ssl_ca, "--ssl-ca")?,
             ssl_cert: optional_text(&self.ssl_cert, "--ssl-cert")?
-                .or(self.no_ssl_cert.then(String::new)),
+                .or(removes_certificate.then(String::new)),
             ssl_key: optional_text(&self.ssl_key, "--ssl-key")?,
             public_key: optional_text(&self.public_key, "--public-key")?
-                .or(self.no_public_key.then(String::new)),
-            get_public_key: flag(self.get_public_key, self.no_public_key),
+                .or(removes_public_key.then(String::new)),
+            get_public_key: self.get_public_key.or(removes_public_key.then_some(false)),
             ..NewSource::default()
         };
         // A variable that was exported for an earlier command must not change the password on the side.

@@ -11,6 +11,7 @@ use kingbus_api::failover::{CheckCode, FailoverStatus, Fence};
 use kingbus_api::input::duration;
 
 use super::failover_text;
+use crate::booleans::BooleanArg as _;
 use crate::client::node_args::NodeArgs;
 use crate::client::{Client, note};
 use crate::terminal::output::{Incomplete, in_own_stream, message};
@@ -42,10 +43,10 @@ pub(crate) struct PolicyChangeArgs {
     #[arg(long, group = "change", value_name = "DURATION")]
     after: Option<String>,
     /// Promote the best candidate, and keep all other servers read-only
-    #[arg(long, group = "change", num_args = 0..=1, default_missing_value = "true", value_name = "BOOL")]
+    #[arg(long, group = "change", boolean())]
     promote: Option<bool>,
     /// Attach the old source as a replica when it returns without errant GTIDs
-    #[arg(long, group = "change", num_args = 0..=1, default_missing_value = "true", value_name = "BOOL")]
+    #[arg(long, group = "change", boolean())]
     attach_old_source: Option<bool>,
 }
 

@@ -6,6 +6,7 @@ use anyhow::Result;
 use clap::Args;
 use kingbus_platform::config::new_source::NewSource;
 
+use crate::booleans::BooleanArg as _;
 use crate::option_files::optional_text;
 
 #[derive(Debug, Args)]
@@ -24,8 +25,8 @@ pub(crate) struct TlsArgs {
     #[arg(long, value_name = "FILE", requires = "ssl_cert")]
     ssl_key: Option<PathBuf>,
     /// Without TLS, encrypt the password with the RSA key that the server sends
-    #[arg(long)]
-    get_public_key: bool,
+    #[arg(long, boolean())]
+    get_public_key: Option<bool>,
 }
 
 impl TlsArgs {
@@ -35,7 +36,7 @@ impl TlsArgs {
             ssl_ca: optional_text(&self.ssl_ca, "--ssl-ca")?,
             ssl_cert: optional_text(&self.ssl_cert, "--ssl-cert")?,
             ssl_key: optional_text(&self.ssl_key, "--ssl-key")?,
-            get_public_key: self.get_public_key.then_some(true),
+            get_public_key: self.get_public_key,
             ..NewSource::default()
         })
     }

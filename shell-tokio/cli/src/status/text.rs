@@ -10,7 +10,7 @@ use kingbus_api::failover::CheckCode;
 use kingbus_api::failover_stats::CandidateLag;
 use kingbus_api::report::Report;
 use kingbus_api::states::{DiskState, NodeRole, SourceState};
-use kingbus_api::status::{DiskStatus, ReplicaStatus, SourceStatus, Status};
+use kingbus_api::status::{DiskStatus, ReplicaStatus, Status};
 use kingbus_base::text::printable;
 use kingbus_base::types::NodeId;
 use kingbus_log::members::configured;

@@ -64,6 +64,15 @@ impl ConfirmArgs {
     }
 }
 
+/// Fails if there is a terminal, and the user declines.
+pub(crate) fn ask(question: &str) -> Result<()> {
+    let confirm = ConfirmArgs {
+        dry_run: false,
+        yes: false,
+    };
+    confirm.proceed(question, || Ok(String::new())).map(drop)
+}
+
 /// Stores a server's connection settings. If they do not work yet, it asks first or warns.
 ///
 /// Returns whether the settings passed their test.
@@ -80,14 +89,10 @@ pub(crate) fn store_settings(
     };
     match send(force) {
         Err(error) if error.code() == ErrorCode::Unavailable && !force => {
-            let confirm = ConfirmArgs {
-                dry_run: false,
-                yes: false,
-            };
             note(&format!(
                 "warning: these settings do not work yet: {error}\n"
             ));
-            confirm.proceed("Store them anyway?", || Ok(String::new()))?;
+            ask("Store them anyway?")?;
             send(true)?;
             Ok(false)
         }

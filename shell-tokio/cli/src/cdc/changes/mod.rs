@@ -22,6 +22,7 @@ use kingbus_base::text::printable;
 use kingbus_rows::Format;
 
 use self::printer::Printer;
+use crate::booleans::BooleanArg as _;
 use crate::client::node_args::NodeArgs;
 use crate::client::{Client, ClientError, note};
 use crate::terminal::progress;
@@ -48,8 +49,10 @@ pub(crate) struct ChangesArgs {
     /// or --snapshot
     #[arg(long, value_name = "NAME")]
     consumer: Option<String>,
-    /// Leave the consumer's position unchanged
-    #[arg(long, requires = "consumer")]
+    /// Store the consumer's position [default: true]
+    #[arg(long, boolean(), requires = "consumer", conflicts_with = "no_save")]
+    save: Option<bool>,
+    #[arg(long, hide = true, requires = "consumer")]
     no_save: bool,
     /// Stop after an SCN or GTID, before a time or FILE:OFFSET, or at latest [default: never]
     #[arg(long, value_name = "POSITION")]
@@ -281,7 +284,8 @@ impl Consumer<'_> {
 
     /// Stores the position of what has been written.
     fn save(&mut self, node: &Client) -> Result<(), Failure> {
-        let name = self.args.consumer.as_ref().filter(|_| !self.args.no_save);
+        let saves = self.args.save.unwrap_or(!self.args.no_save);
+        let name = self.args.consumer.as_ref().filter(|_| saves);
         let (Some(name), Some(position)) = (name, self.printer.position()) else {
             return Ok(());
         };

@@ -10,6 +10,7 @@ use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches, ValueHint,
 use kingbus_api::sink_settings::{Destination, Kind, SETTINGS, Setting, SinkSettings};
 use serde_json::{Value, json};
 
+use crate::booleans::BooleanArg as _;
 use crate::option_files::{optional_text, secret};
 
 static FLAGS: LazyLock<Vec<Flag>> = LazyLock::new(|| SETTINGS.iter().map(Flag::new).collect());
@@ -95,12 +96,7 @@ impl Flag {
             Destination::Webhook => arg.help_heading("Webhook"),
         };
         match self.setting.kind {
-            Kind::Bool => arg
-                .value_name("BOOL")
-                .value_parser(value_parser!(bool))
-                .num_args(0..=1)
-                .require_equals(true)
-                .default_missing_value("true"),
+            Kind::Bool => arg.boolean(),
             Kind::Text(name) => arg.value_name(name),
             Kind::Number(name) => arg.value_name(name).value_parser(number),
             Kind::List(name) => arg.value_name(name).action(ArgAction::Append),
