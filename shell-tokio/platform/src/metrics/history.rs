@@ -4,8 +4,12 @@ use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use kingbus_api::states::Commits;
 use kingbus_api::status::Status;
+use prometheus::Histogram;
 use serde::Serialize;
+
+use super::histogram;
 
 /// One hour of samples, each under 100 bytes.
 const SAMPLES_MAX: usize = 720;
@@ -27,11 +31,17 @@ pub struct Sample {
     pub cluster_lag_ms: Option<u64>,
     /// Lag of this node's slowest client. None: the node has no clients.
     pub replicas_behind_ms: Option<u64>,
+    /// Mean time from receiving binlog until a quorum had it on disk, since the previous sample and over
+    /// all streams that this node leads. Null on a follower, without commits, or if they do not wait.
+    pub commit_wait_us: Option<u64>,
 }
 
 /// The samples, oldest first.
 #[derive(Debug, Default)]
-pub struct History(Mutex<VecDeque<Sample>>);
+pub struct History {
+    samples: Mutex<VecDeque<Sample>>,
+    commit_wait: Mutex<IntervalMean>,
+}
 
 impl History {
     /// Takes a sample. Returns false if the node has no health report to take it from.
@@ -53,6 +63,14 @@ impl History {
             .nodes
             .iter()
             .find(|node| Some(node.node) == status.leader);
+        let commit_wait_us = self
+            .commit_wait
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .next_us(&histogram::COMMIT);
+        let is_awaited = status.leader == Some(status.node)
+            && status.source.semi_sync
+            && status.source.commits != Commits::Asynchronous;
         samples.push_back(Sample {
             at_ms,
             log_bytes: report.log_bytes,
@@ -61,6 +79,7 @@ impl History {
             cluster_lag_ms: leader
                 .and_then(|node| node.report.as_ref()?.source.as_ref()?.behind_ms),
             replicas_behind_ms: behind.max(),
+            commit_wait_us: commit_wait_us.filter(|_| is_awaited),
         });
         true
     }
@@ -71,7 +90,26 @@ impl History {
     }
 
     fn lock(&self) -> MutexGuard<'_, VecDeque<Sample>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.samples.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// A latency histogram's totals at the previous sample.
+#[derive(Debug, Default)]
+struct IntervalMean {
+    count: u64,
+    sum_s: f64,
+}
+
+impl IntervalMean {
+    /// Returns the mean of the observations since the previous call, if there were any.
+    fn next_us(&mut self, histogram: &Histogram) -> Option<u64> {
+        let count = histogram.get_sample_count();
+        let sum_s = histogram.get_sample_sum();
+        let added = count.saturating_sub(self.count);
+        let added_s = sum_s - self.sum_s;
+        *self = IntervalMean { count, sum_s };
+        (added > 0).then(|| (added_s * 1e6 / added as f64) as u64)
     }
 }
 
@@ -81,4 +119,23 @@ pub fn source_lag(status: &Status, now: Duration) -> Option<Duration> {
     let committed = Duration::from_micros(status.last_commit_us?);
     let came = now.saturating_sub(Duration::from_millis(status.quiet_ms));
     Some(came.saturating_sub(committed))
+}
+
+#[cfg(test)]
+mod tests {
+    use prometheus::HistogramOpts;
+
+    use super::*;
+
+    #[test]
+    fn mean_covers_only_the_observations_since_the_previous_sample() {
+        let histogram = Histogram::with_opts(HistogramOpts::new("wait", "Wait")).expect("valid");
+        let mut mean = IntervalMean::default();
+        histogram.observe(8.0);
+        assert_eq!(mean.next_us(&histogram), Some(8_000_000));
+        assert_eq!(mean.next_us(&histogram), None);
+        histogram.observe(0.25);
+        histogram.observe(0.75);
+        assert_eq!(mean.next_us(&histogram), Some(500_000));
+    }
 }
