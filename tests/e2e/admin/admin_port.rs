@@ -127,6 +127,8 @@ fn admin_port_offers_tls_and_can_require_it() {
     let refused = http::request(node.admin(), "GET", "/status", "").expect("an answer");
     assert_eq!(refused.code, 426, "{refused:?}");
     assert!(refused.body.contains("https://"), "{refused:?}");
+    let page = http::request(node.admin(), "GET", "/", "").expect("an answer");
+    assert_eq!(page.code, 307, "{page:?}");
     let config = node.config().display().to_string();
     for arguments in [&["--admin", &https][..], &["--config", &config]] {
         let (text, done) = status(node, arguments);

@@ -4,9 +4,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use axum::extract::{Request, State};
-use axum::http::{HeaderValue, StatusCode, header};
+use axum::http::{HeaderValue, Method, StatusCode, header, uri};
 use axum::middleware::Next;
-use axum::response::Response;
+use axum::response::{IntoResponse as _, Redirect, Response};
 use axum::{Extension, Json};
 use kingbus_admin_api::cluster::Permissions;
 use kingbus_admin_api::headers::USER_HEADER;
@@ -182,6 +182,9 @@ async fn admitted(
 ) -> Response {
     let terms = admission.terms.borrow().clone();
     if terms.requires_tls && !arrival.encrypted {
+        if let Some(url) = web_ui_over_tls(&request) {
+            return Redirect::temporary(&url).into_response();
+        }
         let text = "this port requires TLS (admin.require_tls). Use https://";
         let mut refused = error(StatusCode::UPGRADE_REQUIRED, text);
         refused
@@ -222,6 +225,20 @@ async fn admitted(
     };
     let actor = actor(&request, &credential, arrival);
     audit::on_behalf_of(Some(actor), next.run(request)).await
+}
+
+/// Returns the `https://` URL for a request for the web UI's page. API requests are not redirected,
+/// because a client that followed would keep sending its token unencrypted.
+fn web_ui_over_tls(request: &Request) -> Option<String> {
+    if request.method() != Method::GET || request.uri().path() != "/" {
+        return None;
+    }
+    let host = request.headers().get(header::HOST)?.to_str().ok()?;
+    let host: uri::Authority = host.parse().ok()?;
+    // The same port serves HTTPS, even if it is HTTP's default.
+    let port = host.port_u16().unwrap_or(80);
+    let path = request.uri().path_and_query()?;
+    Some(format!("https://{}:{port}{path}", host.host()))
 }
 
 /// Describes the sender of a request for the timeline.
@@ -348,6 +365,27 @@ pub mod tests {
                 expected,
                 "{request}"
             );
+        }
+    }
+
+    #[test]
+    fn only_the_web_ui_is_redirected_to_tls() {
+        for (line, host, expected) in [
+            ("GET /", "kb1:9306", Some("https://kb1:9306/")),
+            (
+                "GET /?stream=a",
+                "[::1]",
+                Some("https://[::1]:80/?stream=a"),
+            ),
+            ("GET /", "not a host", None),
+            ("GET /v1/status", "kb1:9306", None),
+            ("POST /", "kb1:9306", None),
+        ] {
+            let (method, path) = line.split_once(' ').expect("a method and a path");
+            let request = Request::builder().method(method).uri(path);
+            let request = request.header(header::HOST, host);
+            let request = request.body(Default::default()).expect("a request");
+            assert_eq!(web_ui_over_tls(&request).as_deref(), expected, "{line}");
         }
     }
 
