@@ -20,6 +20,12 @@ import { command } from './scope.js';
 
 const RETRY_MS = 2000;
 
+/** A stream without a position starts this many transactions before the end. */
+export const RECENT_TRANSACTIONS = 50n;
+
+/** The bits of an SCN that count transactions. */
+const SCN_NUMBER_BITS = 48;
+
 /** Longer lines are replaced by a placeholder, which bounds the memory of the page. */
 const LINE_CHARS_MAX = 256 << 10;
 const TOO_LONG = JSON.stringify({
@@ -76,10 +82,11 @@ export class ChangeStream {
 
   /** @param {AbortSignal} signal */
   async #read(signal) {
+    this.#query.after ||= await recentPosition(signal);
     const response = await request('/v1/changes', this.#query, { signal });
     [this.state, this.error] = ['Live', null];
     // Until the stream has named a position, a new connection starts at the end and repeats nothing.
-    let repeated = ['', 'latest'].includes(this.#query.after) ? 0 : this.#delivered;
+    let repeated = this.#query.after === 'latest' ? 0 : this.#delivered;
     this.#delivered = repeated;
     for await (const line of lines(response)) {
       signal.throwIfAborted();
@@ -98,6 +105,18 @@ export class ChangeStream {
       }
     }
   }
+}
+
+/**
+ * Returns the position before the most recent transactions that the node still has.
+ * @param {AbortSignal} signal
+ */
+async function recentPosition(signal) {
+  const status = parseRows(await (await request('/v1/status', {}, { signal })).text());
+  const last = BigInt(status.scn);
+  const stored = BigInt.asIntN(SCN_NUMBER_BITS, last - BigInt(status.first_scn)) + 1n;
+  if (last === 0n || stored <= 0n) return 'latest';
+  return `scn:${last - (stored < RECENT_TRANSACTIONS ? stored : RECENT_TRANSACTIONS)}`;
 }
 
 /** @param {Response} response */

@@ -1,6 +1,6 @@
-// Shows row changes as they are committed.
+// Shows the most recent row changes, and new ones as they are committed.
 
-import { ChangeStream } from '../change-stream.js';
+import { ChangeStream, RECENT_TRANSACTIONS } from '../change-stream.js';
 import {
   badge, banner, button, h, mono, panel, render, selectFilter, table, textInput, toolbar,
 } from '../dom.js';
@@ -20,7 +20,7 @@ export function changesPage({ query, signal }) {
   const tables = textInput('shop.*,!shop.log');
   const operation = selectFilter(['insert', 'update', 'delete', 'truncate', 'ddl']);
   const contains = textInput('A value or a column');
-  const [after, until] = [textInput('latest'), textInput('never')];
+  const [after, until] = [textInput(`${RECENT_TRANSACTIONS} transactions ago`), textInput('never')];
   after.value = query.get('after') ?? '';
   until.value = query.get('until') ?? '';
   const [controls, errors] = [h('div', { class: 'summary' }), h('div', { role: 'alert' })];
