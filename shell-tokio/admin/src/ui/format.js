@@ -70,10 +70,11 @@ export function truncate(text, length) {
 }
 
 /**
- * Returns the number of transactions in a GTID set.
+ * Returns the number of transactions in a GTID set, such as `UUID:1-5:7` or MariaDB's `0-1-1..5`.
  * @param {string} set
  */
 export function gtidCount(set) {
-  const intervals = set.split(/[,:\s]+/).map((part) => /^(\d+)(?:-(\d+))?$/.exec(part));
+  const intervals = set.split(/[,:\s]+/).map((part) =>
+    /^(\d+)(?:-(\d+))?$/.exec(part) ?? /^\d+-\d+-(\d+)(?:\.\.(\d+))?$/.exec(part));
   return intervals.reduce((sum, it) => (it ? sum + Number(it[2] ?? it[1]) - Number(it[1]) + 1 : sum), 0);
 }

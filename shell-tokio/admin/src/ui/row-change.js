@@ -22,7 +22,7 @@ export function operationBadge({ op }) {
 /** @param {Change} change */
 export function gtidLink({ gtid }) {
   return gtid && h('a', { href: `#/binlog?at=${encodeURIComponent(gtid)}`, title: gtid },
-    `…${gtid.slice(gtid.indexOf(':'))}`);
+    gtid.replace(/^[^:]*:/, '…:'));
 }
 
 /**
