@@ -20,6 +20,7 @@ export class Chart {
   /** @type {number | null} The time of the selected sample. */
   #selectedAt = null;
   #caption = h('figcaption');
+  #note = h('p', { class: 'muted' });
   #plot = svg('svg', { height: HEIGHT, tabindex: 0, role: 'img' });
 
   /**
@@ -31,7 +32,8 @@ export class Chart {
     this.#title = title;
     this.#format = format;
     this.#minimumTop = minimumTop;
-    this.element = h('figure', { class: 'panel chart', 'aria-label': title }, this.#caption, this.#plot);
+    this.element = h('figure', { class: 'panel chart', 'aria-label': title },
+      this.#caption, this.#plot, this.#note);
     this.#plot.addEventListener('pointermove', (event) => this.#selectAt(event.clientX));
     this.#plot.addEventListener('pointerleave', () => this.#select(null));
     this.#plot.addEventListener('blur', () => this.#select(null));
@@ -43,6 +45,11 @@ export class Chart {
   update(points) {
     this.#points = points;
     this.#draw();
+  }
+
+  /** @param {string} text What is measured, or why nothing is. */
+  explain(text) {
+    render(this.#note, text);
   }
 
   /** @param {Point | null | undefined} point */

@@ -7,6 +7,7 @@ import { capitalize, duration } from './format.js';
 /** @typedef {Schema<'NodeStatus'>} Status */
 /** @typedef {[tone: Tone, label: string]} State */
 /** @typedef {Schema<'ReplicaReport'> & { node: number }} Replica */
+/** @typedef {Schema<'ArchiveStatus'> | 'loading' | 'failed'} Archive */
 
 /** The time after which the nodes also consider a member unreachable. */
 const UNREACHABLE_MS = 4000;
@@ -18,11 +19,11 @@ const REPLICA_LAG_MS = 10_000;
 
 /** @type {Record<string, [Tone, string, string]>} */
 const COMMITS = {
-  quorum: ['ok', 'Semi-sync', 'Commits wait for a quorum'],
-  asynchronous: ['notice', 'Asynchronous', 'Commits do not wait for kingbus'],
-  other_replicas: ['warning', 'Other replicas', 'Other semi-sync replicas can acknowledge'],
-  blocked: ['critical', 'Blocked', 'Commits wait, and nothing acknowledges them'],
-  may_be_blocked: ['critical', 'May be blocked', 'kingbus is not acknowledging commits'],
+  quorum: ['ok', 'Protected', 'They wait until a quorum has them on disk.'],
+  asynchronous: ['notice', 'Not protected', 'They do not wait for kingbus.'],
+  other_replicas: ['warning', 'Not guaranteed', 'Another semi-sync replica can acknowledge them.'],
+  blocked: ['critical', 'Blocked', 'They wait, and nothing acknowledges them.'],
+  may_be_blocked: ['critical', 'May be blocked', 'kingbus is not acknowledging them.'],
 };
 
 /** @type {Record<string, State>} */
@@ -60,11 +61,28 @@ export function currentReport(node) {
 }
 
 /**
+ * Returns the leader's health report, unless there is no leader or it is unreachable.
+ * @param {Status} status
+ */
+function leaderReport(status) {
+  const leader = status.nodes.find(({ node }) => node === status.leader);
+  return leader ? currentReport(leader) : null;
+}
+
+/**
+ * Whether what this node says about the source and the candidates is current.
+ * @param {Status} status
+ */
+export function hasLeader(status) {
+  return Boolean(leaderReport(status)?.source);
+}
+
+/**
  * Returns the source's status as the leader reports it, or else as this node knows it.
  * @param {Status} status
  */
 export function sourceOf(status) {
-  return status.nodes.find((node) => node.node === status.leader)?.report?.source ?? status.source;
+  return leaderReport(status)?.source ?? status.source;
 }
 
 /**
@@ -127,7 +145,8 @@ export function streamSourceState({ source, source_state: state }) {
  * @returns {[tone: Tone, label: string, detail: string]}
  */
 export function commitState(status) {
-  return COMMITS[sourceOf(status).commits] ?? ['notice', 'Unknown', 'No current information'];
+  const { commits } = sourceOf(status);
+  return COMMITS[commits] ?? ['warning', 'Unknown', 'kingbus is not connected to the source.'];
 }
 
 /**
@@ -145,6 +164,13 @@ export function streamCommitState({ commits }) {
  */
 export function streamFailoverState({ failover }) {
   return FAILOVER_READINESS[failover ?? ''] ?? ['notice', 'Unknown'];
+}
+
+/** @param {Schema<'SuccessionStatus'>} failover */
+export function failoverPolicy({ after_ms: ms, promotes }) {
+  if (ms === null) return 'Automatic failover is off.';
+  const action = promotes ? 'promotes the best candidate' : 'switches to an externally promoted candidate';
+  return `After ${duration(ms / 1000)}, kingbus ${action}.`;
 }
 
 /**
@@ -176,11 +202,11 @@ export function nodeLag(report) {
 
 /**
  * @param {Schema<'CandidateStatus'>} candidate
- * @param {Schema<'SuccessionStatus'>} failover
+ * @param {Schema<'SuccessionStatus'> | null} failover
  * @returns {State}
  */
 export function candidateState(candidate, failover) {
-  if (address(candidate) === failover.operation?.to) return ['active', 'Being promoted'];
+  if (address(candidate) === failover?.operation?.to) return ['active', 'Being promoted'];
   if (candidate.blockers.some((check) => check.code === 'maintenance')) return ['notice', 'Maintenance'];
   if (candidate.blockers.some((check) => check.code === 'unreachable')) return ['critical', 'Unreachable'];
   if (candidate.blockers.length > 0) return ['critical', 'Blocked'];
@@ -205,6 +231,24 @@ export function candidatesOf(status) {
   const source = sourceOf(status);
   const others = source.succession?.candidates.filter((one) => address(one) !== address(source)) ?? [];
   return others.sort((a, b) => a.priority - b.priority);
+}
+
+/**
+ * Returns the candidates' apply lag and replication problems.
+ * @param {Status} status
+ */
+export function appliersOf(status) {
+  return leaderReport(status)?.candidates ?? [];
+}
+
+/**
+ * @param {Schema<'CandidateLag'>} applier
+ * @returns {State}
+ */
+export function applierState({ problem, replicating, lag_ms: lagMs }) {
+  if (problem !== null) return ['critical', capitalize(problem.replace(/^is /, ''))];
+  if (!replicating) return ['critical', 'Not replicating'];
+  return (lagMs ?? 0) > REPLICA_LAG_MS ? ['warning', 'Lagging'] : ['ok', 'Replicating'];
 }
 
 /**
@@ -236,6 +280,14 @@ export function replicaState(replica) {
   return ['ok', 'Streaming'];
 }
 
+/**
+ * Returns the consumers, without the archive and the sinks, whose positions are stored in the same way.
+ * @param {Status} status
+ */
+export function consumersOf({ consumers, sinks }) {
+  return consumers.filter(({ name }) => name !== 'archive' && !sinks.some((sink) => sink.name === name));
+}
+
 /** @type {Record<string, Tone>} */
 const SINK_TONES = { running: 'ok', retrying: 'warning', stopped: 'critical', live: 'ok', stale: 'warning' };
 
@@ -245,4 +297,15 @@ const SINK_TONES = { running: 'ok', retrying: 'warning', stopped: 'critical', li
  */
 export function sinkState(state) {
   return [SINK_TONES[state] ?? 'notice', capitalize(state)];
+}
+
+/**
+ * @param {Schema<'ArchiveStatus'>} archive
+ * @returns {State}
+ */
+export function backupsState({ backups, last_drill: drill }) {
+  const usable = backups.filter(({ problem }) => problem === null);
+  if (usable.length === 0) return ['warning', 'None usable'];
+  if (drill && drill.result !== 'equal') return ['warning', 'Drill failed'];
+  return usable.every(({ caveat }) => caveat !== null) ? ['warning', 'May not restore'] : ['ok', 'Usable'];
 }

@@ -54,6 +54,8 @@ const ROUTES = [
 const CLUSTER_ROUTES = [{ path: '/', title: 'Streams', create: streamsPage }];
 
 const POLL_MS = 1000;
+/** A node that hangs must not keep looking healthy until the request times out. */
+const OVERDUE_MS = 4000;
 const LOAD_INTERVAL_MS = 2000;
 const THEMES = ['auto', 'light', 'dark'];
 
@@ -168,13 +170,16 @@ async function refresh() {
 async function poll() {
   find('#sign-in').hidden = true;
   for (;;) {
+    const since = session ? ` This page shows the state at ${timeOfDay(session.receivedAt)}.` : '';
+    const overdue = setTimeout(() => showError(`This node is slow to respond.${since}`), OVERDUE_MS);
     try {
       await refresh();
     } catch (error) {
       const code = error instanceof ApiError && error.status;
       if (code === 401 || code === 403 && hasToken()) return showSignIn();
-      const since = session ? ` This page shows the state at ${timeOfDay(session.receivedAt)}.` : '';
       showError(`${describe(error)}${since} Retrying.`);
+    } finally {
+      clearTimeout(overdue);
     }
     await sleep(POLL_MS);
   }

@@ -15,6 +15,7 @@ macro_rules! files {
 
 const FILES: &[(&str, &str)] = files![
     "actions.js",
+    "answers.js",
     "api.js",
     "change-stream.js",
     "chart.js",

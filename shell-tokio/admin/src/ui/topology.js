@@ -1,11 +1,11 @@
-// Draws who replicates from whom: the MySQL servers, the nodes, and their replicas and consumers.
+// Draws who replicates from whom: the MySQL servers, the nodes, their readers, and the archive.
 
 import * as cluster from './cluster.js';
 import { badge, h, render, svg } from './dom.js';
-import { bytes, count, duration } from './format.js';
+import { bytes, count, dateTime, duration } from './format.js';
 
 /** @import { Schema } from './api.js' */
-/** @import { Replica, State, Status } from './cluster.js' */
+/** @import { Archive, Replica, State, Status } from './cluster.js' */
 
 /**
  * @typedef {object} Card
@@ -28,29 +28,37 @@ export class Topology {
     new ResizeObserver(() => this.#drawEdges()).observe(this.#columns);
   }
 
-  /** @param {Status} status */
-  update(status) {
-    const replicas = cluster.replicasOf(status);
-    const candidates = candidateCards(status, replicas);
-    const others = replicas.filter((one) => !candidates.some((card) => card.title === one.name));
-    const readers = [
-      ...status.disconnected_replicas.map(disconnectedCard),
+  /**
+   * @param {Status} status
+   * @param {Archive} archive
+   */
+  update(status, archive) {
+    const source = cluster.sourceOf(status);
+    const candidates = cluster.candidatesOf(status);
+    // A client without an account reads over HTTP, and has a card only as a consumer.
+    const connected = cluster.replicasOf(status).filter(({ client }) => client.includes('@'));
+    const all = [...connected, ...status.disconnected_replicas];
+    const servers = [source, ...candidates];
+    const own = servers.map((server) => connectionOf(server, servers, all));
+    const others = connected.filter((one) => !own.includes(one));
+    const replicas = [
+      ...status.disconnected_replicas.filter((one) => !own.includes(one)).map(disconnectedCard),
       ...others.filter((one) => cluster.replicaState(one)[0] !== 'ok').map(replicaCard),
       ...others.filter((one) => cluster.replicaState(one)[0] === 'ok').map(replicaCard),
     ];
-    // The positions of the archive and the sinks are stored like a consumer's.
-    const builtIn = ['archive', ...status.sinks.map((sink) => sink.name)];
-    const consumers = status.consumers.filter((one) => !builtIn.includes(one.name)).map(consumerCard);
+    const standbys = candidates.map((candidate, index) =>
+      candidateCard(candidate, connected.find((one) => one === own[index + 1]), status));
+    const consumers = cluster.consumersOf(status).map(consumerCard);
     const nodes = status.nodes.map((node) => card(nodeCard(node, status), { 'data-is-node': node.node }));
     render(this.#columns,
       h('div', {},
         h('h3', {}, 'Source'), card(sourceCard(status), { 'data-is-source': '' }),
-        candidates.length > 0 && group('Candidates', candidates, '#/source')),
-      h('div', {}, h('h3', {}, 'Nodes'), nodes),
+        group('Candidates', standbys, '#/source')),
+      h('div', {}, h('h3', {}, 'Nodes'), nodes, group('Storage', storageCards(archive, status), '#/binlog')),
       h('div', {},
-        group(others.length < replicas.length ? 'Other replicas' : 'Replicas', readers, '#/replicas'),
-        status.sinks.length > 0 && group('Sinks', status.sinks.map(sinkCard), '#/sinks'),
-        consumers.length > 0 && group('Consumers', consumers, '#/replicas')));
+        group('Replicas', replicas, '#/replicas'),
+        group('Sinks', status.sinks.map((sink) => sinkCard(sink, status)), '#/sinks'),
+        group('Consumers', consumers, '#/replicas')));
     this.#drawEdges();
   }
 
@@ -63,12 +71,13 @@ export class Topology {
       const [from, to] = (isSource ? [end, node] : [node, end]).map((one) => one.getBoundingClientRect());
       if (!from || !to) return null;
       const direction = Math.sign(to.left - from.left);
-      // An edge back to a candidate starts lower, so that it does not cover the one from the source.
-      const x1 = (direction > 0 ? from.right : from.left) - origin.left;
+      // An edge to a candidate or down to the archive starts lower, so that it does not cover another.
+      const x1 = (direction < 0 ? from.left : from.right) - origin.left;
       const y1 = from.top + from.height * (direction > 0 ? 0.5 : 0.8) - origin.top;
-      const x2 = (direction > 0 ? to.left : to.right) - origin.left - 2 * direction;
+      const x2 = (direction > 0 ? to.left - 2 : to.right + 2) - origin.left;
       const y2 = to.top + to.height / 2 - origin.top;
-      const [middle, barb] = [(x1 + x2) / 2, x2 - 6 * direction];
+      const middle = direction === 0 ? x1 + 32 : (x1 + x2) / 2;
+      const barb = direction > 0 ? x2 - 6 : x2 + 6;
       const line = `M${x1} ${y1} C${middle} ${y1} ${middle} ${y2} ${barb} ${y2} H${x2}`;
       const d = `${line} M${barb} ${y2 - 4} L${x2} ${y2} L${barb} ${y2 + 4}`;
       return svg('path', { d, class: isSource ? 'ingest' : null });
@@ -78,16 +87,30 @@ export class Topology {
 }
 
 /**
+ * Finds a server among the replicas: by its `report_host`, or else by an IP address that is only its own.
+ * @template {{ name: string | null, client: string, uuid: string | null }} R
+ * @param {{ host: string | null, port: number | null }} server
+ * @param {{ host: string | null }[]} servers
+ * @param {R[]} replicas
+ */
+function connectionOf(server, servers, replicas) {
+  const named = replicas.find(({ name }) => name === cluster.address(server));
+  const isAlone = servers.filter(({ host }) => host === server.host).length === 1;
+  const unnamed = replicas.filter(({ name, uuid, client }) =>
+    name === null && uuid !== null && client.replace(/^.*@\[?|]?:\d+$/g, '') === server.host);
+  return named ?? (isAlone && unnamed.length === 1 ? unnamed[0] : undefined);
+}
+
+/**
  * @param {string} title
  * @param {Card[]} cards
  * @param {string} href The page that lists all.
  */
 function group(title, cards, href) {
   const more = cards.length - CARDS_MAX;
-  return [
+  return cards.length > 0 && [
     h('h3', {}, title),
     ...cards.slice(0, CARDS_MAX).map((one) => card(one)),
-    cards.length === 0 && h('p', { class: 'muted' }, 'None connected'),
     more > 0 && h('a', { href }, `${more} more`),
   ];
 }
@@ -101,7 +124,7 @@ function card({ title, state, details, tags = [], node = null }, attributes = {}
   return h('article', all,
     h('div', { class: 'card-head' }, h('strong', {}, title), badge(...state)),
     h('div', { class: 'muted' }, details.filter(Boolean).join(' · ')),
-    tags.length > 0 && h('div', { class: 'tags' }, tags.map((tag) => badge(...tag))));
+    tags.length > 0 && h('div', { class: 'tags wraps' }, tags.map((tag) => badge(...tag))));
 }
 
 /**
@@ -112,10 +135,9 @@ function sourceCard(status) {
   const source = cluster.sourceOf(status);
   const state = cluster.sourceState(status);
   if (source.host === null) return { title: 'No source', state, details: [] };
-  const [tone, commits] = cluster.commitState(status);
   const failover = source.succession;
   /** @type {State[]} */
-  const tags = source.commits === 'unknown' ? [] : [[tone, `Commits: ${commits.toLowerCase()}`]];
+  const tags = [];
   if (failover?.source_read_only) tags.push(['critical', 'Read-only']);
   if (failover?.fence && failover.operation?.from === cluster.address(source)) {
     tags.push(cluster.fenceState(failover.fence));
@@ -135,26 +157,30 @@ function sourceCard(status) {
 }
 
 /**
+ * @param {Schema<'CandidateStatus'>} candidate
+ * @param {Replica | undefined} replica Its connection to a node.
  * @param {Status} status
- * @param {Replica[]} replicas
- * @returns {Card[]}
+ * @returns {Card}
  */
-function candidateCards(status, replicas) {
+function candidateCard(candidate, replica, status) {
   const failover = cluster.sourceOf(status).succession;
-  if (!failover) return [];
-  return cluster.candidatesOf(status).map((candidate) => {
-    const title = cluster.address(candidate);
-    const replica = replicas.find((one) => one.name === title);
-    /** @type {State[]} */
-    const tags = [];
-    if (failover.next === title && !failover.operation) tags.push(['notice', 'Next in line']);
-    if (candidate.blockers.some(({ code }) => code === 'not_fenced')) tags.push(['critical', 'Not fenced']);
-    const access = candidate.read_only !== null && (candidate.read_only ? 'read-only' : 'writable');
-    const state = cluster.candidateState(candidate, failover);
-    const details = [`priority ${cluster.priority(candidate)}`, state[1] !== 'Unreachable' && access];
-    if (replica) details.push(...connection(replica));
-    return { title, state, details, tags, node: replica?.node };
-  });
+  const title = cluster.address(candidate);
+  const state = cluster.candidateState(candidate, failover);
+  const isReachable = state[1] !== 'Unreachable';
+  const applier = cluster.appliersOf(status).find(({ server }) => server === title);
+  const lagMs = applier?.lag_ms ?? null;
+  const replication = applier && cluster.applierState(applier);
+  /** @type {State[]} */
+  const tags = [];
+  if (failover?.next === title && !failover.operation) tags.push(['notice', 'Next in line']);
+  if (candidate.blockers.some(({ code }) => code === 'not_fenced')) tags.push(['critical', 'Not fenced']);
+  if (isReachable && replication?.[0] === 'critical') tags.push(replication);
+  const details = [
+    isReachable && candidate.read_only !== null && (candidate.read_only ? 'read-only' : 'writable'),
+    replica && `via node ${replica.node}`,
+    lagMs !== null && `apply lag ${duration(lagMs / 1000)}`,
+  ];
+  return { title, state, details, tags, node: replica?.node };
 }
 
 /**
@@ -179,11 +205,6 @@ function nodeCard(node, status) {
   return { title, state, details, tags };
 }
 
-/** @param {Replica} replica */
-function connection(replica) {
-  return [`via node ${replica.node}`, `send lag ${duration(replica.behind_ms / 1000)}`];
-}
-
 /**
  * @param {Replica} replica
  * @returns {Card}
@@ -192,7 +213,10 @@ function replicaCard(replica) {
   return {
     title: cluster.replicaName(replica),
     state: cluster.replicaState(replica),
-    details: [`ID ${replica.server_id}`, ...connection(replica), replica.acknowledged && 'semi-sync'],
+    details: [
+      `ID ${replica.server_id}`, `via node ${replica.node}`, `send lag ${duration(replica.behind_ms / 1000)}`,
+      replica.acknowledged && 'semi-sync',
+    ],
     node: replica.node,
   };
 }
@@ -223,13 +247,55 @@ function consumerCard(consumer) {
 
 /**
  * @param {Schema<'SinkStatus'>} sink
+ * @param {Status} status
  * @returns {Card}
  */
-function sinkCard(sink) {
+function sinkCard(sink, status) {
+  const isUnknown = sink.state === 'running' && !cluster.hasLeader(status);
+  const isStale = sink.tables.some(({ state }) => state === 'stale');
   return {
     title: sink.name,
-    state: cluster.sinkState(sink.state),
+    state: cluster.sinkState(isUnknown ? 'unknown' : sink.state),
     details: [`lag ${count(sink.lag_transactions, 'transaction')}`],
-    node: sink.node ?? undefined,
+    tags: isStale ? [['warning', 'Stale tables']] : [],
+    node: sink.state === 'running' && !isUnknown ? sink.node : null,
   };
+}
+
+/**
+ * @param {Archive} archive
+ * @param {Status} status
+ * @returns {Card[]}
+ */
+function storageCards(archive, status) {
+  if (archive === 'loading') return [];
+  if (archive !== 'failed' && archive.url === null) return [];
+  if (archive === 'failed' || archive.files === null) {
+    return [{ title: 'Archive', state: ['warning', 'Unknown'], details: [] }];
+  }
+  const state = archiveState(archive, status);
+  const since = archive.recoverable?.first_commit;
+  const usable = archive.backups.filter(({ problem }) => problem === null);
+  const newest = usable.at(-1);
+  return [{
+    title: 'Archive',
+    state,
+    details: [since && `binlog since ${dateTime(since)}`, `lag ${duration(archive.lag_seconds)}`],
+    node: state[0] === 'ok' ? status.leader : null,
+  }, {
+    title: 'Backups',
+    state: cluster.backupsState(archive),
+    details: [`${usable.length} usable`, newest && `newest ${dateTime(newest.taken)}`],
+  }];
+}
+
+/**
+ * @param {Schema<'ArchiveStatus'>} archive
+ * @param {Status} status
+ * @returns {State}
+ */
+function archiveState({ flaws }, status) {
+  if (!cluster.hasLeader(status)) return ['warning', 'Unknown'];
+  if (status.findings.some(({ name }) => name === 'not-archived')) return ['warning', 'Lagging'];
+  return flaws.length > 0 ? ['warning', 'Incomplete'] : ['ok', 'Archiving'];
 }

@@ -6,7 +6,7 @@ import { count, dateTime } from '../format.js';
 
 /** @typedef {import('../api.js').Schema<'TimelineEvent'>} TimelineEvent */
 
-const KINDS = ['cluster', 'source', 'failover', 'summary', 'binlog', 'alert', 'operator'];
+export const KINDS = ['cluster', 'source', 'failover', 'summary', 'binlog', 'alert', 'operator'];
 
 /** As many as a node keeps of one kind. */
 const FETCHED_MAX = 1000;

@@ -1,49 +1,95 @@
-// Shows what an operator looks at first: the alerts, the vital signs, the topology and recent history.
+// Shows what an operator looks at first: four answers, the alerts, the topology and recent history.
 
+import * as answers from '../answers.js';
 import { get } from '../api.js';
 import { Chart } from '../chart.js';
-import * as cluster from '../cluster.js';
 import { badge, h, message, muted, panel, render } from '../dom.js';
-import { bytes, capitalize, count, duration, number, position } from '../format.js';
+import { bytes, capitalize, duration, number } from '../format.js';
+import { STREAM } from '../scope.js';
 import { Topology } from '../topology.js';
-import { eventTable } from './events.js';
+import { KINDS, eventTable } from './events.js';
 import { operationPanel } from './source.js';
 
 /** @import { Schema } from '../api.js' */
-/** @import { Status } from '../cluster.js' */
-/** @import { Tone } from '../dom.js' */
+/** @import { Archive, Status } from '../cluster.js' */
 /** @typedef {Schema<'Sample'>} Sample */
+
+/** A failover's summary stands for its many steps. */
+const RECENT_EVENTS = { kind: KINDS.filter((kind) => kind !== 'failover').join(), limit: '6' };
 
 /** @returns {import('../main.js').Page} */
 export function overviewPage() {
   const alerts = h('section', { id: 'alerts', 'aria-label': 'Alerts' });
-  const [operation, tiles, events] = [h('div'), h('div', { class: 'tiles' }), h('div')];
+  const [summary, operation, events] = [h('div', { class: 'answers' }), h('div'), h('div')];
   const topology = new Topology();
+  const commitWait = new Chart('Commit wait', (ms) => `${number(ms)} ms`, 2);
   /** @type {[Chart, (history: Sample[]) => import('../chart.js').Point[]][]} */
   const charts = [
+    [commitWait, thousandths('commit_wait_us')],
+    [new Chart('Lag behind the source', duration, 0.1), sourceLag],
+    [new Chart('Send lag on this node', duration, 0.1), thousandths('replicas_behind_ms')],
     [new Chart('Transactions', (value) => `${number(value)}/s`, 2), rate('transactions')],
     [new Chart('Ingest', (value) => `${bytes(value)}/s`, 2000), rate('log_bytes')],
-    [new Chart('Lag behind the source', duration, 0.1), sourceLag],
-    [new Chart('Send lag on this node', duration, 0.1), sendLag],
   ];
+  /** @type {Archive} */
+  let archive = 'loading';
+  /** @type {Status} */
+  let latest;
+
+  /** @param {Status} status */
+  function show(status) {
+    latest = status;
+    render(summary,
+      answer('Writer', '#/source', answers.writer(status)),
+      answer('Commits', '#/source', answers.commits(status)),
+      answer('Failover', '#/source', answers.failover(status)),
+      answer('Restore', '#/binlog', answers.restore(status, archive)));
+    render(operation, operationPanel(status));
+    render(alerts, status.findings.map((one) => alert(one)));
+    topology.update(status, archive);
+    commitWait.explain(commitWaitNote(status));
+  }
+  async function loadArchive() {
+    archive = await get('/v1/archive').catch(() => /** @type {const} */ ('failed'));
+    show(latest);
+  }
+  async function loadHistory() {
+    const [history, recent] = await Promise.all([get('/v1/history'), get('/v1/events', RECENT_EVENTS)]);
+    charts.forEach(([chart, points]) => chart.update(points(history)));
+    render(events, eventTable(recent));
+  }
   return {
     element: h('div', { class: 'stack' },
-      operation, alerts, tiles,
+      summary, operation, alerts,
       panel('Topology', null, topology.element),
       h('div', { class: 'charts' }, charts.map(([chart]) => chart.element)),
       panel('Recent events', h('a', { href: '#/events' }, 'All events'), events)),
-    show(status) {
-      render(alerts, status.findings.map((one) => alert(one)));
-      render(operation, operationPanel(status));
-      render(tiles, vitalSigns(status));
-      topology.update(status);
-    },
+    show,
+    loadIntervalMs: 5000,
     async load() {
-      const [history, recent] = await Promise.all([get('/v1/history'), get('/v1/events', { limit: '6' })]);
-      charts.forEach(([chart, points]) => chart.update(points(history)));
-      render(events, eventTable(recent));
+      await Promise.all([loadArchive(), loadHistory()]);
     },
   };
+}
+
+/**
+ * @param {string} title
+ * @param {string} href The page with the details.
+ * @param {answers.Answer} answer
+ */
+function answer(title, href, [tone, value, ...details]) {
+  return h('section', { class: `panel tile answer is-${tone}`, 'aria-label': title },
+    h('h2', {}, h('a', { href }, title)), h('strong', {}, value),
+    details.map((text) => text && muted(message(text))));
+}
+
+/** @param {Status} status */
+function commitWaitNote({ node, leader, source }) {
+  if (leader === null) return 'Only a leader measures this.';
+  if (leader !== node) return `Only the leader measures this. Open the web UI of node ${leader}.`;
+  if (!source.semi_sync || source.commits === 'asynchronous') return 'Commits do not wait for kingbus.';
+  const scope = STREAM === null ? '' : ', over all streams that this node leads';
+  return `Mean time until a quorum has a commit on disk${scope}.`;
 }
 
 /**
@@ -59,39 +105,6 @@ export function alert({ urgency, name, text, means, todo, for_s: ageS }, stream,
       h('p', { class: 'muted' }, message(means, stream), ' ', message(todo, stream)),
       footer),
     muted(`${name} · ${duration(ageS)}`));
-}
-
-/**
- * @param {string} label
- * @param {Tone} tone
- * @param {string} value
- * @param {string} detail
- */
-export function tile(label, tone, value, detail) {
-  const emphasis = tone === 'warning' || tone === 'critical' ? tone : null;
-  return h('section', { class: 'panel tile', 'aria-label': label },
-    h('h2', {}, label), h('strong', { class: emphasis }, value), muted(detail));
-}
-
-/** @param {Status} status */
-function vitalSigns(status) {
-  const { up, voters, needed } = cluster.quorum(status);
-  const hasQuorum = up >= needed && status.leader !== null;
-  const leader = status.leader === null ? `No leader; ${needed} needed` : `Node ${status.leader} leads`;
-  const replicas = cluster.replicasOf(status);
-  const lost = status.disconnected_replicas.length;
-  const worstMs = Math.max(0, ...replicas.map((replica) => replica.behind_ms));
-  const lag = replicas.length > 0 ? `Send lag up to ${duration(worstMs / 1000)}` : '';
-  const stored = status.nodes.find((node) => node.node === status.node)?.report?.kept_bytes ?? 0;
-  return [
-    tile('Quorum', !hasQuorum ? 'critical' : up < voters ? 'warning' : 'ok',
-      `${up} of ${count(voters, 'voter')}`, leader),
-    tile('Replication', ...cluster.sourceState(status), cluster.address(cluster.sourceOf(status))),
-    tile('Commits', ...cluster.commitState(status)),
-    tile('Replicas', lost > 0 ? 'warning' : 'ok', `${replicas.length} connected`,
-      lost > 0 ? `${lost} disconnected` : lag),
-    tile('Binlog', 'ok', bytes(stored), position(status.binlog)),
-  ];
 }
 
 /** @param {'transactions' | 'log_bytes'} counter */
@@ -115,8 +128,8 @@ function sourceLag(history) {
   });
 }
 
-/** @param {Sample[]} history */
-function sendLag(history) {
-  return history.map(({ at_ms: at, replicas_behind_ms: ms }) =>
-    ({ at, value: ms === null ? null : ms / 1000 }));
+/** @param {'commit_wait_us' | 'replicas_behind_ms'} field */
+function thousandths(field) {
+  return (/** @type {Sample[]} */ history) =>
+    history.map(({ at_ms: at, [field]: value }) => ({ at, value: value === null ? null : value / 1000 }));
 }

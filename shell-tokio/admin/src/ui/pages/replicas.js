@@ -1,8 +1,8 @@
 // Lists the replicas and the consumers, with their lag.
 
-import { replicaName, replicaState, replicasOf } from '../cluster.js';
+import { applierState, appliersOf, consumersOf, replicaName, replicaState, replicasOf } from '../cluster.js';
 import { badge, banner, h, mono, muted, panel, render, table } from '../dom.js';
-import { capitalize, duration, gtidCount, number, position } from '../format.js';
+import { duration, gtidCount, number, position } from '../format.js';
 import { DEFAULT_STREAM, STREAM } from '../scope.js';
 
 /** @import { Status } from '../cluster.js' */
@@ -21,11 +21,11 @@ function loginHint() {
 
 /** @param {Status} status */
 function applyPanel(status) {
-  const candidates = status.nodes.find((one) => one.node === status.leader)?.report?.candidates ?? [];
+  const candidates = appliersOf(status);
   const note = muted('kingbus logs in to these servers');
   return candidates.length > 0 && panel('Candidates', note, table(candidates, [
     ['Server', (one) => h('strong', {}, one.server)],
-    ['State', ({ problem }) => badge(problem ? 'critical' : 'ok', capitalize(problem ?? 'replicating'))],
+    ['State', (one) => badge(...applierState(one)), 'wraps'],
     ['Apply lag', (one) => (one.lag_ms === null ? 'unknown' : duration(one.lag_ms / 1000)), 'number'],
   ], ''));
 }
@@ -34,15 +34,14 @@ function applyPanel(status) {
 function connectedPanel(status) {
   const note = muted('Send lag does not include the time that a replica needs to apply');
   return panel('Connected', note, table(replicasOf(status), [
-    ['Name', (one) => h('strong', {}, replicaName(one))],
+    ['Name', (one) => [h('strong', {}, replicaName(one)), h('div', {}, muted(one.client))], 'wide'],
     ['State', (one) => badge(...replicaState(one))],
     ['Send lag', (one) => duration(one.behind_ms / 1000), 'number'],
     ['Unsent GTIDs', (one) => (one.lacks === null ? 'unknown' : number(gtidCount(one.lacks))), 'number'],
     ['Node', (one) => one.node, 'number'],
     ['Server ID', (one) => one.server_id, 'number'],
-    ['Connection', (one) => one.client],
-    ['Sent', (one) => mono(position(one.sent))],
-    ['Semi-sync ACK', (one) => (one.acknowledged ? mono(position(one.acknowledged)) : muted('none'))],
+    ['Sent', (one) => mono(position(one.sent)), 'nowrap'],
+    ['Semi-sync ACK', (one) => mono(position(one.acknowledged) || 'none'), 'nowrap'],
   ], 'No replica is connected.'));
 }
 
@@ -59,7 +58,7 @@ function disconnectedPanel({ disconnected_replicas: replicas }) {
 
 /** @param {Status} status */
 function consumersPanel(status) {
-  return panel('Consumers', null, table(status.consumers, [
+  return panel('Consumers', null, table(consumersOf(status), [
     ['Name', (one) => h('strong', {}, one.name)],
     ['Lag (transactions)', (one) => number(one.behind), 'number'],
     ['SCN', (one) => one.scn, 'number'],

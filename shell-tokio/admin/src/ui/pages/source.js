@@ -121,12 +121,11 @@ function failoverPanel(status) {
     return panel('Failover', null, h('p', { class: 'empty' }, 'Unknown until there is a leader.'));
   }
   const hasCandidates = failover.candidates.length > 0;
-  const policy = failover.promotes ? 'promotes the best candidate' : 'follows a candidate that is writable';
   return panel('Failover', null,
     facts([
       ['Automatic failover', failover.after_ms === null
         ? badge('notice', 'Disabled')
-        : [badge('ok', 'Enabled'), ' ', muted(`After ${duration(failover.after_ms / 1000)}, ${policy}`)]],
+        : [badge('ok', 'Enabled'), ' ', muted(cluster.failoverPolicy(failover))]],
       ['Old source', failover.attaches_old_source && 'Attached as a replica when it returns'],
       ['Next source', failover.next ?? 'None'],
       ['Takes writes', status.writer ?? badge('warning', 'No server')],

@@ -5,7 +5,7 @@ import { badge, button, h, muted, panel, render, table, textInput, toolbar } fro
 import { bytes, capitalize, count, duration, limit, number } from '../format.js';
 import { DEFAULT_STREAM, streamUrl } from '../scope.js';
 import { createStream, deleteStream, moveStream } from '../stream-actions.js';
-import { alert, tile } from './overview.js';
+import { alert } from './overview.js';
 
 /** @import { Schema } from '../api.js' */
 /** @typedef {Schema<'Overview'>} Overview */
@@ -130,6 +130,18 @@ function totals({ streams, nodes }) {
     tile('Replicas', 'ok', `${number(sum((one) => one.replicas))} connected`, ''),
     tile('Binlog', 'ok', bytes(sum((one) => one.retained_bytes)), 'One copy of each stream'),
   ];
+}
+
+/**
+ * @param {string} label
+ * @param {import('../dom.js').Tone} tone
+ * @param {string} value
+ * @param {string} detail
+ */
+function tile(label, tone, value, detail) {
+  const emphasis = tone === 'warning' || tone === 'critical' ? tone : null;
+  return h('section', { class: 'panel tile', 'aria-label': label },
+    h('h2', {}, label), h('strong', { class: emphasis }, value), muted(detail));
 }
 
 /** @param {Schema<'NodeOverview'>[]} nodes */
