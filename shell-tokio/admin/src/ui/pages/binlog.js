@@ -128,7 +128,7 @@ function backupsPanel({ backups, recovery_window: window }) {
       ['Method', (backup) => backup.method, 'nowrap'],
       ['Stored', (backup) => bytes(backup.stored_bytes), 'number'],
       ['Drill', ({ drill }) => drill && `${drill.result.replace('_', ' ')}, ${dateTime(drill.ended)}`],
-      ['State', backupState, 'wide'],
+      ['State', backupState, 'wide wraps'],
     ], 'The archive has no backup. Take one with `kingbus backup create`.'));
 }
 

@@ -3,7 +3,9 @@
 import { get, post, remove, request } from '../api.js';
 import { sinkState } from '../cluster.js';
 import { confirm } from '../dialog.js';
-import { badge, banner, button, facts, h, message, panel, render, table, textInput } from '../dom.js';
+import {
+  badge, banner, button, facts, h, message, muted, panel, render, table, textInput,
+} from '../dom.js';
 import { capitalize, count, duration, number } from '../format.js';
 
 /** @import { Schema } from '../api.js' */
@@ -37,16 +39,17 @@ function pathOf(name, action = '') {
 /** @param {Schema<'SinkStatus'>[]} sinks */
 function sinkTable(sinks) {
   return table(sinks, [
-    ['Name', ({ name }) => h('a', { href: `#/sinks?name=${encodeURIComponent(name)}` }, name), 'name'],
-    ['Destination', ({ destination }) => destination],
+    ['Name', ({ name, destination }) => [
+      h('a', { href: `#/sinks?name=${encodeURIComponent(name)}` }, name), h('div', {}, muted(destination)),
+    ], 'name'],
     ['State', ({ state, report, snapshot_error: snapshotError }) => [
       stateBadge(state), ' ', message(report.error ?? snapshotError ?? report.warning ?? ''),
     ], 'wide'],
     ['Tables', (sink) =>
       stateBadge(sink.tables?.at(-1)?.state ?? (sink.tracks_tables ? 'live' : 'not tracked'))],
-    ['Lag', (sink) =>
-      `${count(sink.lag_transactions, 'transaction')}, ${duration(sink.report.lag_ms / 1000)}`],
-    ['Records/s', ({ report }) => number(report.records_per_s)],
+    ['Lag', ({ lag_transactions: behind, report }) =>
+      [h('div', {}, count(behind, 'transaction')), muted(duration(report.lag_ms / 1000))], 'number'],
+    ['Records/s', ({ report }) => number(report.records_per_s), 'number'],
     ['Actions', ({ name, state }) => h('div', { class: 'summary' },
       state === 'paused' || state === 'stopped'
         ? button('Resume', () => resume(name))
