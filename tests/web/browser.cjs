@@ -4,7 +4,8 @@
 const assert = require('node:assert/strict');
 const path = require('node:path');
 const { chromium, errors } = require('playwright-core');
-const scenarios = require('./scenarios.cjs');
+
+const scenarios = { ...require('./scenarios.cjs'), ...require('./overview.cjs') };
 
 const DESKTOP = { width: 1360, height: 860 };
 const PHONE = { width: 375, height: 740 };
@@ -49,6 +50,11 @@ class Console {
   /** Waits until one of the elements contains all of the texts. */
   async sees(elements, ...texts) {
     await texts.reduce((all, hasText) => all.filter({ hasText }), elements).first().waitFor();
+  }
+
+  /** Waits until one of the overview's answers has a tone and contains all of the texts. */
+  async answers(title, tone, ...texts) {
+    await this.sees(this.region(title).and(this.page.locator(`.is-${tone}`)), ...texts);
   }
 
   /** Confirms the open dialog, waits for its result, and closes it. */

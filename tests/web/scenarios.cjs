@@ -11,6 +11,8 @@ async function hostileNames(ui, { hostile, gtid, webhook }) {
     assert.equal(await page.locator('main img').count(), 0);
   };
   await seesAsText(ui.region('Topology'), `${hostile}@127.0.0.1`, 'Consumer');
+  await ui.answers('Failover', 'notice', 'No candidate');
+  await ui.answers('Restore', 'notice', 'No archive');
   assert.doesNotMatch(await page.locator('body').innerText(), /\bstreams?\b/i);
   await ui.open('Replicas');
   await seesAsText(ui.region('Connected'), hostile);
@@ -24,6 +26,10 @@ async function hostileNames(ui, { hostile, gtid, webhook }) {
     await ui.open(title);
     await ui.sees(page.getByRole('main'), text);
   }
+
+  // Nothing is being committed, so this change is from before the page was opened.
+  await ui.open('Row changes');
+  await seesAsText(ui.row('insert'), `d.${hostile}`);
 
   await page.goto(`${page.url().split('#')[0]}#${gtid}`);
   await ui.sees(ui.region('Find a transaction'), gtid, 'binlog.00000');
@@ -59,6 +65,15 @@ async function sinks(ui, webhook) {
   await dialog.getByLabel('Start after').fill('earliest');
   await ui.confirm('Reset', 'has been reset');
   await ui.sees(ui.row('orders'), /[1-9]\d* transactions/);
+  const lag = await ui.row('orders').getByText('transactions').boundingBox();
+  assert.ok(lag.height < 30, 'the lag fits on one line');
+  await ui.open('Overview');
+  await ui.sees(ui.card('orders'), 'Paused');
+  assert.equal(await ui.card('orders').count(), 1);
+  await ui.open('Replicas');
+  await ui.region('Consumers').waitFor();
+  assert.equal(await ui.row('orders').count(), 0);
+  await ui.open('Sinks');
   await page.getByRole('link', { name: 'orders' }).click();
   await ui.sees(ui.region('Sink orders'), webhook);
   await click('Reset');
@@ -83,8 +98,14 @@ async function healthy(ui, { admin, source, candidates, replica }) {
   await ui.screenshot('sign-in');
   await ui.signIn(admin);
   await ui.sees(page.getByRole('banner'), 'Healthy');
-  await ui.sees(ui.card(source), 'Streaming', 'Commits: semi-sync', 'Failover fence: hook');
-  await ui.sees(ui.card(candidates[0]), 'Ready', 'read-only', 'via node', 'Next in line');
+  await ui.answers('Writer', 'ok', source);
+  await ui.answers('Commits', 'ok', 'Protected', '3 of 3 voters');
+  await ui.answers('Failover', 'ok', 'Ready', 'After 5 s', candidates[0]);
+  await ui.answers('Restore', 'warning', 'No usable backup');
+  await ui.sees(ui.card(source), 'Streaming', 'Failover fence: hook');
+  await ui.sees(ui.card(candidates[0]), 'Ready', 'read-only', 'via node', 'apply lag', 'Next in line');
+  await ui.sees(ui.card('Archive'), 'Archiving', 'binlog since');
+  await ui.sees(ui.card('Backups'), 'None usable');
   await ui.sees(ui.card(replica), 'Streaming', 'send lag');
   await ui.sees(ui.card('search-index'), 'lag');
 
@@ -170,6 +191,7 @@ async function rowChanges(ui) {
 
 async function charts(ui) {
   await ui.open('Overview');
+  await ui.sees(ui.page.getByRole('figure', { name: 'Commit wait' }), 'no data', 'Only the leader');
   const chart = ui.page.getByRole('figure', { name: 'Transactions' });
   const [caption, plot] = [chart.locator('figcaption'), chart.getByRole('img')];
   await ui.sees(caption, /[1-9].*\/s/);
@@ -257,8 +279,11 @@ async function failover(ui, { admin, source, release }) {
   await ui.signIn(admin);
   const progress = ui.region('Source change in progress');
   await ui.sees(progress, source, 'fence');
+  await ui.answers('Writer', 'active', 'None');
+  await ui.sees(ui.region('Failover'), 'In progress');
   await ui.sees(ui.region('Topology'), 'Being promoted');
-  await ui.sees(ui.region('Recent events'), 'failover');
+  await ui.sees(ui.region('Recent events'), 'source');
+  assert.equal(await ui.region('Recent events').getByText('failover', { exact: true }).count(), 0);
   await ui.look('failover');
   await ui.open('Source');
   await ui.screenshot('failover-source');
@@ -267,15 +292,18 @@ async function failover(ui, { admin, source, release }) {
   await ui.sees(ui.region('Replication'), 'Streaming');
   await ui.sees(ui.row(source), 'Unreachable');
   await ui.sees(ui.region('Failover'), 'Former source', 'Fenced by hook');
+  await ui.sees(ui.region('Failover history'), `from ${source}`, 'Cause', 'Data loss');
 }
 
 /** The other two nodes have been killed. */
 async function noQuorum(ui, { admin, replica }) {
   await ui.signIn(admin);
   await ui.sees(ui.page.getByRole('banner'), 'Critical');
-  await ui.sees(ui.region('Quorum'), '1 of 3 voters', 'No leader');
-  await ui.sees(ui.region('Replication'), 'Not replicating');
-  await ui.sees(ui.region('Commits'), /blocked/i);
+  await ui.answers('Writer', 'critical', 'Unknown');
+  await ui.answers('Commits', 'critical', /blocked/i, 'No quorum: 1 of 3 voters');
+  await ui.answers('Failover', 'critical', 'Unavailable');
+  await ui.sees(ui.region('Topology'), 'Not replicating');
+  await ui.sees(ui.card('Archive'), 'Unknown');
   await ui.sees(ui.region('Recent events'), 'no-leader');
   await ui.sees(ui.card(replica), 'Disconnected');
   assert.equal(await ui.page.locator('.edges path').count(), 0);
@@ -302,6 +330,8 @@ async function streams(ui, { admin }) {
 
   await row('b').getByRole('link').click();
   await ui.sees(page.getByRole('banner'), 'Streams / b');
+  await ui.answers('Writer', 'notice', 'No source', 'kingbus source set --stream b');
+  await ui.answers('Restore', 'notice', 'No archive');
   const paths = [];
   page.on('request', (request) => paths.push(new URL(request.url()).pathname));
   await ui.open('Source');
@@ -348,6 +378,7 @@ async function stalledStream(ui) {
   assert.ok(await top('All streams') < await top('Alerts'));
   await ui.look('stalled-stream');
   await ui.row('Stalled').getByRole('link').click();
+  await ui.answers('Commits', 'critical', 'Blocked');
   await ui.open('Retention');
   await ui.sees(ui.region('Limits'), 'Quota', 'ingest stalls at the quota');
 }

@@ -1,4 +1,4 @@
-//! Tests the web UI in a real browser. The steps in the browser are in `tests/web/scenarios.cjs`.
+//! Tests the web UI in a real browser. The steps in the browser are in `tests/web`.
 
 use std::fs;
 use std::time::Duration;
@@ -100,6 +100,8 @@ fn slow_operator_runs_a_cluster_through_a_switchover_a_failover_and_an_outage() 
     });
     browser::play("healthy", port, &facts);
     browser::play("readOnly", port, &facts);
+    browser::play("overview", port, &facts);
+    browser::play("commitWait", set.cluster.nodes[leader].admin(), &facts);
 
     set.servers[2].run(&["SET GLOBAL offline_mode = ON"]);
     browser::play("actions", port, &facts);
