@@ -68,7 +68,7 @@ fn first_starts(stage: &mut Stage) -> Vec<Reader> {
     let mut running = stage.launch(ALL, &Start::Default);
     let mut latest = stage.launch(&[Flink, GoMysql], &Start::Latest);
     stage.check(
-        "Default start after `--start now`, before any transaction",
+        "Default start on a store that began with `--after latest`, before any transaction",
         &mut running,
     );
     stage.check("The same without a snapshot", &mut latest);

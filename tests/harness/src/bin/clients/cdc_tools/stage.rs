@@ -38,7 +38,7 @@ pub(crate) struct Stage {
 }
 
 impl Stage {
-    /// Starts a source with some rows, two replicas, and a node with `--start now`.
+    /// Starts a source with some rows, two replicas, and a node with `--after latest`.
     pub(crate) fn start(version: Version, tools: Vec<Tool>) -> Stage {
         let scratch = Scratch::new("cdc-tools");
         let server = |name| Server::start_version(&scratch, name, version, &[]);
