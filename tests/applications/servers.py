@@ -138,7 +138,7 @@ upload_interval = "5s"
     Path("kingbus.toml").chmod(0o600)
     with background("node", "kingbus", "serve", "--config", "kingbus.toml"):
         wait_for_node(source)
-        # `kingbus backup create` refuses an archive without binlog.
+        # `kingbus backups create` refuses an archive without binlog.
         wait_until("binlog is archived", lambda: "binlog.0" in attempt("kingbus", "archive", "list").stdout)
         yield
 

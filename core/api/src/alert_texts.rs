@@ -386,32 +386,32 @@ impl Kind {
                 "recovery-gap",
                 Warning,
                 "A restore may not reach the latest transactions.",
-                "Run `kingbus backup create`. `kingbus backup list` shows which older backups are usable.",
+                "Run `kingbus backups create`. `kingbus backups list` shows which older backups are usable.",
             ),
             Kind::ExpiryBlocked => (
                 "expiry-blocked",
                 Warning,
                 "The archive grows until a newer backup replaces that one.",
-                "Run `kingbus backup create`, or `kingbus backup drill` if the newest one has a caveat. \
-                 To give up the old one, run `kingbus backup remove NAME`.",
+                "Run `kingbus backups create`, or `kingbus backups drill` if the newest one has a caveat. \
+                 To give up the old one, run `kingbus backups remove NAME`.",
             ),
             Kind::BackupOverdue => (
                 "backup-overdue",
                 Warning,
                 "A restore has more binlog to apply, or no backup to start from.",
-                "Check the job that runs `kingbus backup create`.",
+                "Check the job that runs `kingbus backups create`.",
             ),
             Kind::DrillOverdue => (
                 "drill-overdue",
                 Warning,
                 "Nothing has shown recently that the backups can be restored.",
-                "Run `kingbus backup drill` with an empty server.",
+                "Run `kingbus backups drill` with an empty server.",
             ),
             Kind::DrillFailed => (
                 "drill-failed",
                 Warning,
                 "A restore from that backup may fail, or end with other rows than the source has.",
-                "Correct the cause, or take a new backup. Then run `kingbus backup drill` with an empty \
+                "Correct the cause, or take a new backup. Then run `kingbus backups drill` with an empty \
                  server.",
             ),
             Kind::QueryServerUnhealthy => (
@@ -424,19 +424,19 @@ impl Kind {
                 "sink-stalled",
                 Warning,
                 "Delivery is retried. The binlog that the sink needs is retained up to the grace limits.",
-                "Fix the destination, or change the settings with `kingbus sink set`.",
+                "Fix the destination, or change the settings with `kingbus sinks set`.",
             ),
             Kind::SinkStopped => (
                 "sink-stopped",
                 Warning,
                 "Nothing is delivered. The binlog that the sink needs is retained up to the grace limits.",
-                "Fix the reported cause, and run `kingbus sink resume`.",
+                "Fix the reported cause, and run `kingbus sinks resume`.",
             ),
             Kind::SinkStale => (
                 "sink-stale",
                 Warning,
                 "Changes are still delivered, but the destination's rows may differ from the source's.",
-                "List the tables with `kingbus sink show NAME`, and run `kingbus sink repair NAME`.",
+                "List the tables with `kingbus sinks show NAME`, and run `kingbus sinks repair NAME`.",
             ),
             Kind::SinkSnapshotStalled => (
                 "sink-snapshot-stalled",
@@ -448,19 +448,19 @@ impl Kind {
                 "sink-unfenced",
                 Warning,
                 "Changes are still delivered, but a delayed request can leave a key with an older value.",
-                "Fix the reported cause, or accept the risk with `kingbus sink set NAME --fencing=false`.",
+                "Fix the reported cause, or accept the risk with `kingbus sinks set NAME --fencing=false`.",
             ),
             Kind::SinkDeadLetters => (
                 "sink-dead-letters",
                 Warning,
                 "Kafka has rejected records, so they are missing from their topics.",
-                "Read the dead-letter topic, fix the cause, and run `kingbus sink ack NAME`.",
+                "Read the dead-letter topic, fix the cause, and run `kingbus sinks ack NAME`.",
             ),
             Kind::OverQuota => (
                 "over-quota",
                 Critical,
                 "The stream's ingest has stalled, which blocks semi-sync commits on its source.",
-                "Purge binlog, lower the retention, or raise the quota with `kingbus stream set`.",
+                "Purge binlog, lower the retention, or raise the quota with `kingbus streams set`.",
             ),
             Kind::QuotaNearlyFull => (
                 "quota-nearly-full",
@@ -468,13 +468,13 @@ impl Kind {
                 "At 90% of the quota, lagging readers lose their grace. At 100%, ingest stalls and \
                  semi-sync commits block.",
                 "Lower the retention with `kingbus retention set`, or raise the quota with `kingbus \
-                 stream set`.",
+                 streams set`.",
             ),
             Kind::SingleCopy => (
                 "single-copy",
                 Notice,
                 "The stream stops while that node is down, and is lost with its disk.",
-                "Run `kingbus stream move STREAM --copies 3`.",
+                "Run `kingbus streams move STREAM --copies 3`.",
             ),
             Kind::AddressMismatch => (
                 "address-mismatch",
@@ -489,8 +489,8 @@ impl Kind {
                 Warning,
                 "The stream, or its own port, is unavailable on this node. Other streams are not affected.",
                 "Fix the reported cause; the node keeps retrying. If the copy is corrupt, run `kingbus \
-                 stream rebuild STREAM --node ID`. If the port is in use, choose another with `kingbus \
-                 stream set`.",
+                 streams rebuild STREAM --node ID`. If the port is in use, choose another with `kingbus \
+                 streams set`.",
             ),
             Kind::SlowLink => (
                 "slow-link",
@@ -504,7 +504,7 @@ impl Kind {
                 "quorum-in-one-zone",
                 Warning,
                 "The loss of that zone stops the stream, and can lose acknowledged transactions.",
-                "Add nodes in three zones, and run `kingbus stream move`. For the stream `default`, change \
+                "Add nodes in three zones, and run `kingbus streams move`. For the stream `default`, change \
                  the voters with `kingbus members`.",
             ),
             Kind::SourceShared => (

@@ -95,12 +95,12 @@ impl Response {
             409 => Failure::Fatal(format!(
                 "the schema registry refuses an incompatible schema for the subject {subject} ({reason}). \
                  Nothing is lost. Once the consumers are ready for the change, set that subject's \
-                 compatibility to NONE (in Apicurio, also the global one) and run `kingbus sink resume \
+                 compatibility to NONE (in Apicurio, also the global one) and run `kingbus sinks resume \
                  {sink}`"
             )),
             400 | 413 | 422 => Failure::Fatal(format!(
                 "the schema registry refuses the schema for the subject {subject} ({reason}). The schema is \
-                 in the leader's server log. Make the registry accept it and run `kingbus sink resume \
+                 in the leader's server log. Make the registry accept it and run `kingbus sinks resume \
                  {sink}`, or leave out the cause with --exclude-columns or --tables"
             )),
             _ => Failure::transient(self.unavailable()),

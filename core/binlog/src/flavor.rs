@@ -39,7 +39,7 @@ impl Flavor {
         match stored {
             Some(stored) if stored != self => Err(InvalidValue::new(format!(
                 "the server is {self}, but the stored binlog is from {stored}. Use a {stored} server, or \
-                 run `kingbus stream create` for this one"
+                 run `kingbus streams add` for this one"
             ))),
             Some(_) | None => Ok(()),
         }

@@ -41,7 +41,7 @@ impl View {
             (Some(stream), Some(node)) if is(Kind::DiskCorrupt) => {
                 alert.means = "This copy neither votes nor serves replicas.".to_owned();
                 alert.todo = format!(
-                    "If the stream has a leader, run `kingbus stream rebuild {} --node {node}`. Keep the \
+                    "If the stream has a leader, run `kingbus streams rebuild {} --node {node}`. Keep the \
                      data directory, which may hold the last copies of streams. Unless the copy has \
                      diverged, check the disk and the kernel log.",
                     stream.name
@@ -50,7 +50,7 @@ impl View {
             (Some(stream), _) if is(Kind::VotersMissing) => {
                 alert.todo = format!(
                     "Replace the lost nodes with `kingbus members`, and the stream gets new copies. To keep \
-                     fewer, run `kingbus stream move {} --copies COUNT`.",
+                     fewer, run `kingbus streams move {} --copies COUNT`.",
                     stream.name
                 );
             }

@@ -195,7 +195,7 @@ impl View {
                 }
                 Ok(_) => Refusal::new(
                     ErrorCode::NotFound,
-                    format!("There is no stream '{name}'. See `kingbus stream list`."),
+                    format!("There is no stream '{name}'. See `kingbus streams list`."),
                 ),
                 Err(text) => Refusal::new(ErrorCode::NotFound, text),
             })

@@ -378,7 +378,7 @@ fn advice_for_a_corrupt_copy_keeps_the_other_streams() {
     let mut view = cluster("abc", 1);
     report(&mut view, &[Kind::DiskCorrupt]);
     let (_, mut alert) = view.alerts().remove(0);
-    assert!(alert.todo.contains("`kingbus stream rebuild s0 --node 3`"));
+    assert!(alert.todo.contains("`kingbus streams rebuild s0 --node 3`"));
     view.adapt_advice(StreamId::DEFAULT, &mut alert);
     assert!(alert.todo.contains("Keep streams/"));
 }

@@ -1,4 +1,4 @@
-//! Lists the topics that a sink will need, and judges their configuration, for `kingbus sink test`.
+//! Lists the topics that a sink will need, and judges their configuration, for `kingbus sinks test`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -25,7 +25,7 @@ const MARKS_MAX: usize = 1_000;
 const LIVE_REPAIRS_MAX: usize = 100;
 
 const NO_MATCH: &str =
-    "No stale table matches. Check the spelling and case against `kingbus sink show`.";
+    "No stale table matches. Check the spelling and case against `kingbus sinks show`.";
 
 /// Replaces the settings. With `names_tables`, the tables that earlier snapshots have added are removed.
 pub fn configure(
@@ -150,12 +150,13 @@ pub fn reset(stored: &Assignment, to: Checkpoint) -> SinkUpdate {
 /// Lets the sink pass the record or transaction that it is stuck at.
 pub fn skip(stored: &Assignment) -> Result<SinkUpdate, Refusal> {
     if stored.cluster_version < Version::FIFTH {
-        let text = "This needs cluster version 5. Upgrade all nodes, or run `kingbus sink reset --after ID`.";
+        let text = "This needs cluster version 5. Upgrade all nodes, or run `kingbus sinks reset \
+                    --after ID`.";
         return Err(Refusal::new(ErrorCode::UpgradeRequired, text));
     }
     let Some(obstacle) = stored.delivery.obstacle else {
         return Err(Refusal::rejected(
-            "The sink is not stuck at a rejected or unreadable record. See `kingbus sink show`.",
+            "The sink is not stuck at a rejected or unreadable record. See `kingbus sinks show`.",
         ));
     };
     Ok(SinkUpdate {

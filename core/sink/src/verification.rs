@@ -1,4 +1,4 @@
-//! Feeds a [comparison](crate::comparison) from a change stream of its own, for `kingbus sink verify`.
+//! Feeds a [comparison](crate::comparison) from a change stream of its own, for `kingbus sinks verify`.
 //!
 //! The stream starts at a position that the sink had reached before its topic was loaded. The table is read
 //! once the stream has passed all that the topic can have had, so no row is older than its record.

@@ -41,7 +41,7 @@ pub struct BackupStatus {
     pub drill: Option<DrillStatus>,
 }
 
-/// The outcome of `kingbus backup drill`.
+/// The outcome of `kingbus backups drill`.
 #[derive(Deserialize, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DrillStatus {

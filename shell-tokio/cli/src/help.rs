@@ -18,14 +18,14 @@ pub const GROUPS: [(&str, &str); 7] = [
         "Source and failover",
         "source candidates failover switchover",
     ),
-    ("Cluster", "stream members leader users upgrade recover"),
+    ("Cluster", "streams members leader users upgrade recover"),
     (
         "Binlog",
-        "binlogs find dump backup restore restore-point purge retention archive import verify",
+        "binlogs find dump backups restore restore-point purge retention archive import verify",
     ),
     (
         "Change data capture",
-        "changes consumers schema query-server sink",
+        "changes consumers schema query-server sinks",
     ),
     ("Undo and history", "top history undo row-index"),
 ];
@@ -76,10 +76,10 @@ kingbus members replace 3 4 10.0.0.4:7307
 kingbus members remove 3 --dry-run
 kingbus members drain 3
 kingbus members ok-to-stop --wait 10min
-kingbus stream
-kingbus stream create shard7 --host db7 --user repl --password-file repl.password
-kingbus stream move shard7 --nodes 2,4,5
-kingbus stream delete shard7 --dry-run
+kingbus streams
+kingbus streams add shard7 --host db7 --user repl --password-file repl.password
+kingbus streams move shard7 --nodes 2,4,5
+kingbus streams remove shard7 --dry-run
 kingbus leader
 kingbus leader transfer 2
 kingbus users
@@ -92,11 +92,11 @@ kingbus binlogs
 kingbus find '10 minutes ago'
 kingbus find --text 'DROP TABLE orders'
 kingbus dump --output-dir binlogs --since '2 hours ago'
-kingbus backup
-kingbus backup create --host db2 --user backup --password-file backup.password
-kingbus backup fetch backup-20270102-030000-1a2b --output backup.sql
-kingbus backup remove backup-20270102-030000-1a2b
-kingbus backup drill --host db9 --password-file root.password
+kingbus backups
+kingbus backups create --host db2 --user backup --password-file backup.password
+kingbus backups fetch backup-20270102-030000-1a2b --output backup.sql
+kingbus backups remove backup-20270102-030000-1a2b
+kingbus backups drill --host db9 --password-file root.password
 kingbus restore --host db9 --before-statement 'DROP TABLE orders'
 kingbus restore --host db9 --from-backup --before scn:77 --export-tables shop.orders --output orders.sql
 kingbus restore --host db9 --before '2026-12-22 10:00 +02:00' --dry-run
@@ -118,9 +118,9 @@ kingbus consumers set cache latest
 kingbus consumers snapshot cache --tables shop.orders --from 1000 --to 1999
 kingbus schema snapshot
 kingbus query-server set --host db2 --user reader --password-file reader.password
-kingbus sink add orders --kafka kafka1:9092 --tables 'shop.*' --snapshot --create-topics
-kingbus sink add search --url https://search.example.com/changes --tables shop.products
-kingbus sink set orders --dead-letter-topic orders.rejected
+kingbus sinks add orders --kafka kafka1:9092 --tables 'shop.*' --snapshot --create-topics
+kingbus sinks add search --url https://search.example.com/changes --tables shop.products
+kingbus sinks set orders --dead-letter-topic orders.rejected
 kingbus top --since '10 minutes ago'
 kingbus history shop.orders 7 --as-of '1 hour ago'
 kingbus undo 3e11fa47-71ca-11e1-9e33-c80aa9429562:23

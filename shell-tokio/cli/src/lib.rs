@@ -134,8 +134,8 @@ enum Command {
     /// Make a candidate the source
     Switchover(SwitchoverArgs),
     /// Manage streams, for several sources in one cluster
-    #[command(alias = "streams")]
-    Stream(Resource<StreamCommand, ClusterArgs>),
+    #[command(alias = "stream")]
+    Streams(Resource<StreamCommand, ClusterArgs>),
     /// Manage the cluster's membership
     Members(Resource<MembersCommand>),
     /// Show the leader, or transfer leadership
@@ -157,8 +157,8 @@ enum Command {
     /// Download binlog files from the cluster and its archive
     Dump(DumpArgs),
     /// Manage the base backups in the archive
-    #[command(alias = "backups")]
-    Backup(Resource<BackupCommand, LocationArgs>),
+    #[command(alias = "backup")]
+    Backups(Resource<BackupCommand, LocationArgs>),
     /// Restore a backup to a point in time, and verify the result
     Restore(Box<RestoreArgs>),
     /// Print the SQL for a manual point-in-time recovery
@@ -182,8 +182,8 @@ enum Command {
     /// Manage the server that snapshots and SQL pass-through read from
     QueryServer(Resource<QueryServerCommand>),
     /// Manage the delivery of row changes to Kafka and webhooks
-    #[command(alias = "sinks")]
-    Sink(Resource<SinkCommand>),
+    #[command(alias = "sink")]
+    Sinks(Resource<SinkCommand>),
 
     /// List the largest transactions and the busiest tables
     Top(top::TopArgs),
@@ -296,7 +296,7 @@ impl Cli {
             Command::Candidates(candidates) => candidates.or(CandidatesCommand::List).run(),
             Command::Failover(failover) => failover.or(FailoverCommand::Show).run(),
             Command::Switchover(switchover) => switchover.run(),
-            Command::Stream(stream) => stream.or(StreamCommand::List).run(),
+            Command::Streams(streams) => streams.or(StreamCommand::List).run(),
             Command::Members(members) => members.or(MembersCommand::List).run(),
             Command::Leader(leader) => leader.or(LeaderCommand::Show).run(),
             Command::HandOver(node) => LeaderCommand::Transfer {
@@ -311,7 +311,7 @@ impl Cli {
             Command::Binlogs(binlogs) => binlogs.or(BinlogsCommand::List).run(),
             Command::Find(find) => find.run(),
             Command::Dump(dump) => dump.run(),
-            Command::Backup(backup) => backup.or(BackupCommand::List).run(),
+            Command::Backups(backups) => backups.or(BackupCommand::List).run(),
             Command::Restore(restore) => restore.run(),
             Command::RestorePoint(restore) => restore.run(),
             Command::Purge(purge) => purge.run(),
@@ -324,7 +324,7 @@ impl Cli {
             Command::Changes(changes) => changes.run(),
             Command::Consumers(consumers) => consumers.or(ConsumersCommand::List).run(),
             Command::QueryServer(server) => server.or(QueryServerCommand::Show).run(),
-            Command::Sink(sink) => sink.or(SinkCommand::List).run(),
+            Command::Sinks(sinks) => sinks.or(SinkCommand::List).run(),
             Command::Top(top) => top.run(),
             Command::History(history) => history.run(),
             Command::Undo(undo) => undo.run(),

@@ -1,4 +1,4 @@
-//! Benchmarks `kingbus backup create` to MinIO against `mysqldump | zstd` to a local file.
+//! Benchmarks `kingbus backups create` to MinIO against `mysqldump | zstd` to a local file.
 
 use std::fs;
 use std::process::Command;

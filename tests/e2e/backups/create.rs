@@ -1,4 +1,4 @@
-//! Tests `backup create`, `list`, `fetch` and `remove`.
+//! Tests `backups create`, `list`, `fetch` and `remove`.
 
 use std::fs;
 use std::time::{Duration, SystemTime};

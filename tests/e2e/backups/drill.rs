@@ -1,4 +1,4 @@
-//! Tests `backup drill`.
+//! Tests `backups drill`.
 
 use std::time::Duration;
 

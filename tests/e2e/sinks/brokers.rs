@@ -28,7 +28,7 @@ fn wait_alert(stage: &Stage, name: &str, is_raised: bool) {
     });
 }
 
-/// Waits until `sink test` fails with these texts. On a busy machine, its requests can time out.
+/// Waits until `sinks test` fails with these texts. On a busy machine, its requests can time out.
 fn wait_report(stage: &Stage, sink: &str, parts: &[&str]) {
     wait::until(&format!("sink test reports {parts:?}"), || {
         let (report, has_passed) = stage.node().command(&["sink", "test", sink], None);

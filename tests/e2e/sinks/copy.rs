@@ -23,7 +23,7 @@ const GUIDE: &str = include_str!("../../../docs/guides/copies.md");
 struct Consumer {
     _process: Process,
     database: PathBuf,
-    /// The options of `sink add` that lead to it.
+    /// The options of `sinks add` that lead to it.
     options: String,
 }
 

@@ -1,4 +1,4 @@
-//! Tests the repair that reads a topic back, and `sink verify`.
+//! Tests the repair that reads a topic back, and `sinks verify`.
 
 use kingbus_harness::cdc::{Churn, Stage, create_tables};
 use kingbus_harness::kafka::receivers::{avro_converter_rows, flink_rows};

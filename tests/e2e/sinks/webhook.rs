@@ -115,7 +115,7 @@ fn snapshot_gets_past_a_timeout_and_a_rejected_row_and_headers_stay_secret() {
          --header X-Key:s3cret-token --header @{}",
         headers.display()
     )));
-    let shown = node.wait_output(&words("sink show w"), "`kingbus sink skip w`");
+    let shown = node.wait_output(&words("sink show w"), "`kingbus sinks skip w`");
     assert!(
         shown.contains("422 (v is 'bad', (hidden) (hidden) HTTP/1.1)"),
         "{shown}"

@@ -45,7 +45,7 @@ fn stream_follows_zones_moves_and_drains() {
             .iter()
             .any(|one| one.alert.name == "quorum-in-one-zone")
     });
-    refused(first, "members remove 2 --stream a", "kingbus stream move");
+    refused(first, "members remove 2 --stream a", "kingbus streams move");
     refused(first, "members remove 2", "members drain 2");
     run(first, "members drain 2");
     wait_copies(second, &[]);

@@ -148,14 +148,14 @@ impl From<Rejection> for Refusal {
         let in_progress = |text| Refusal::new(ErrorCode::InProgress, text);
         match rejection {
             Rejection::NameTaken => Refusal::rejected(
-                "A stream with this name already exists. See `kingbus stream list`.",
+                "A stream with this name already exists. See `kingbus streams list`.",
             ),
             Rejection::PortTaken => Refusal::rejected("Another stream already has this port."),
             Rejection::LimitReached => Refusal::rejected(format!(
                 "The limit of {STREAMS_MAX} streams is reached. Delete one, or use another cluster."
             )),
             Rejection::TooManyPending => {
-                in_progress("Too many earlier changes are unfinished. See `kingbus stream list`.")
+                in_progress("Too many earlier changes are unfinished. See `kingbus streams list`.")
             }
             Rejection::NoSuchStream => {
                 Refusal::new(ErrorCode::NotFound, "The stream has been deleted.")

@@ -50,12 +50,12 @@ pub(super) fn refusal(rejection: Rejection) -> Refusal {
         Rejection::NoSuchConsumer => {
             not_found("There is no such consumer. See `kingbus consumers`.")
         }
-        Rejection::NoSuchSink => not_found("There is no such sink. See `kingbus sink list`."),
+        Rejection::NoSuchSink => not_found("There is no such sink. See `kingbus sinks list`."),
         Rejection::NameTaken => {
             Refusal::rejected("A sink or consumer already has this name. Choose another one.")
         }
         Rejection::OwnedBySink => Refusal::rejected(
-            "This consumer belongs to a sink. Use `kingbus sink reset` or `kingbus sink remove`.",
+            "This consumer belongs to a sink. Use `kingbus sinks reset` or `kingbus sinks remove`.",
         ),
         Rejection::LimitReached => Refusal::rejected(format!(
             "A limit is reached: {SINKS_MAX} sinks, {CONSUMERS_MAX} consumers, {REQUESTS_MAX} pending \

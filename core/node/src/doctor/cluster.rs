@@ -88,7 +88,7 @@ fn voters(report: &mut Report, status: &Status, stream: StreamKind) {
     if count < 3 {
         let text = "With fewer than 3 voters, the failure of one node loses quorum.";
         let fix = match stream {
-            StreamKind::Named { .. } => "Run `kingbus stream move STREAM --copies 3`.",
+            StreamKind::Named { .. } => "Run `kingbus streams move STREAM --copies 3`.",
             StreamKind::Default | StreamKind::UnusedDefault => {
                 "Add voters with `kingbus members add`, or promote learners with `kingbus members promote`."
             }

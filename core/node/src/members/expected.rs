@@ -69,7 +69,7 @@ pub(crate) fn after_recovery(applied: &Applied, version: Version) -> Option<Comm
 pub(crate) fn alert_text(node: &NodeState) -> Option<String> {
     let catalog = &node.applied.catalog;
     let mut expected = catalog.safeguards.expected_voters as usize;
-    // `stream move` may have reduced the copies since.
+    // `streams move` may have reduced the copies since.
     if catalog.placement.version > 0 {
         expected = expected.min(catalog.placement.voters.len());
     }

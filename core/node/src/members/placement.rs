@@ -156,7 +156,7 @@ impl MembershipHandler<'_> {
                 ));
             }
             return Err(Refusal::rejected(
-                "Use `kingbus stream move` to change the nodes of a stream.",
+                "Use `kingbus streams move` to change the nodes of a stream.",
             ));
         }
         let members: Vec<_> = self.node.members().iter().map(|member| member.id).collect();

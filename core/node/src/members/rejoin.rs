@@ -26,7 +26,7 @@ impl MembershipHandler<'_> {
     /// Handles an admin request for this node to rejoin its cluster.
     pub(crate) fn request_rejoin(&mut self, token: u64) {
         if self.node.applied.catalog.placement.version > 0 {
-            let text = "Use `kingbus stream rebuild` to replace a copy of a stream.";
+            let text = "Use `kingbus streams rebuild` to replace a copy of a stream.";
             return self
                 .request_handler()
                 .refuse(token, ErrorCode::Rejected, text);

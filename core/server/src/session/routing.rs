@@ -67,7 +67,7 @@ impl Session {
                 let (own, announced) = (Flavor::of(&greeting.version), Flavor::of(&sent.version));
                 let text = format!(
                     "Stream '{stream}' has a {own} source, but this port serves {announced} clients. Connect \
-                     to the stream's own port, which `kingbus stream set {stream} --listen-port` sets."
+                     to the stream's own port, which `kingbus streams set {stream} --listen-port` sets."
                 );
                 return self.fail(SqlError::new(NOT_SERVING, "08S01", text));
             }

@@ -20,7 +20,7 @@ pub(super) fn stored(state: &State<'_>) -> Result<Vec<(Section, Values)>, Invali
         let config = settings.and_then(|settings| Config::new(name, settings).ok());
         let config = config.ok_or_else(|| {
             InvalidValue::new(format!(
-                "The settings of the sink '{name}' cannot be read. See `kingbus sink show {name}`."
+                "The settings of the sink '{name}' cannot be read. See `kingbus sinks show {name}`."
             ))
         })?;
         Ok((Section::named(Kind::Sink, name), describe(&config)))

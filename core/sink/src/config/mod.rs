@@ -132,7 +132,7 @@ impl Config {
 
     pub(crate) fn skip_advice(&self) -> String {
         format!(
-            "To skip it, which makes its tables stale, run `kingbus sink skip {}`",
+            "To skip it, which makes its tables stale, run `kingbus sinks skip {}`",
             self.name
         )
     }

@@ -133,7 +133,7 @@ impl Rule {
             Some(reason) if rule.action == OnStale::Ignore && NEVER_IGNORED.contains(&reason) => {
                 Err(InvalidValue::of(
                     KEY,
-                    format!("{reason} cannot be ignored. Use `kingbus sink ack`"),
+                    format!("{reason} cannot be ignored. Use `kingbus sinks ack`"),
                 ))
             }
             Some(_) | None => Ok(rule),

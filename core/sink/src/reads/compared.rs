@@ -128,8 +128,8 @@ impl Reads {
         let text = format!(
             "could not delete {undeletable} old row(s) of {tables} in its last repair, because {reason}. \
              Delete the topic of that table if nothing else writes to it, clear the table at its consumers, \
-             and run `kingbus sink repair {} --tables '{}'`. `kingbus sink ack` keeps the rows instead, \
-             and `kingbus sink verify` continues to report them",
+             and run `kingbus sinks repair {} --tables '{}'`. `kingbus sinks ack` keeps the rows instead, \
+             and `kingbus sinks verify` continues to report them",
             self.config.name,
             tables.to_string().replace('\'', r"'\''")
         );

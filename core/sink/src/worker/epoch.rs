@@ -54,7 +54,7 @@ impl From<Refusal> for End {
         match code {
             ErrorCode::Purged => {
                 let text =
-                    format!("{text}. Run `kingbus sink reset` with --after latest and --snapshot");
+                    format!("{text}. Run `kingbus sinks reset` with --after latest and --snapshot");
                 End::Failed { text, obstacle }
             }
             ErrorCode::Rejected | ErrorCode::Diverged | ErrorCode::InvalidRequest => {

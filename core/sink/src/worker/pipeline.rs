@@ -406,7 +406,7 @@ impl Pipeline {
         let obstacle = record.fingerprint();
         let advice = match (obstacle, dead_letter_topic) {
             (None, _) => format!(
-                ", or run `kingbus sink set {} --markers=false`",
+                ", or run `kingbus sinks set {} --markers=false`",
                 config.name
             ),
             (Some(_), Some(topic)) => {

@@ -253,7 +253,7 @@ fn position_lost(name: &str, lease: &Lease) -> End {
         text: format!(
             "its position topic does not match its stored position, so it cannot tell which changes Kafka \
              has. The topic was deleted, replaced or not compacted, or the cluster was recovered. To \
-             continue, which may repeat changes, run `kingbus sink reset {name} --after {position}`"
+             continue, which may repeat changes, run `kingbus sinks reset {name} --after {position}`"
         ),
         obstacle: None,
     }

@@ -123,7 +123,7 @@ export function restore(status, archive) {
   if (archive.url === null) return ['notice', 'No archive', 'This node has no archive, and so no backups.'];
   if (archive.files === null) return ['warning', 'Unknown', 'The archive has not been listed yet.'];
   const from = archive.recovery_window?.from;
-  if (!from) return ['warning', 'No usable backup', 'Take one with `kingbus backup create`.'];
+  if (!from) return ['warning', 'No usable backup', 'Take one with `kingbus backups create`.'];
 
   // The browser's clock may be wrong.
   const nowS = status.nodes.find(({ node }) => node === status.node)?.report?.unix_s ?? Date.now() / 1000;

@@ -33,7 +33,7 @@ export function createStream(nodes) {
   const [input, placement] = [textInput('shard-7'), nodeInputs(nodes, [])];
   confirm('Create a stream', 'Create', [
     h('label', {}, 'Name', input), ...placement.labels,
-    h('p', {}, message('For a quota or a dedicated port, use `kingbus stream set`.')),
+    h('p', {}, message('For a quota or a dedicated port, use `kingbus streams set`.')),
   ], async () => {
     const name = input.value.trim();
     await post('/v1/streams', { name, ...placement.values() });

@@ -109,7 +109,7 @@ async fn await_delivery(streams: &Streams, name: &str) -> Result<Box<Assignment>
         }
         if !stored.sink.should_run() || Instant::now() > deadline {
             let text = format!(
-                "the sink has not delivered {lag} transaction(s). See `kingbus sink show {name}`"
+                "the sink has not delivered {lag} transaction(s). See `kingbus sinks show {name}`"
             );
             return Err(Refusal::unavailable(text));
         }

@@ -1,4 +1,4 @@
-//! Implements `kingbus backup create`.
+//! Implements `kingbus backups create`.
 
 use std::ffi::OsString;
 use std::fs;
@@ -119,7 +119,7 @@ impl CreateArgs {
         if let Some(caveat) = &backup.caveat {
             note(&format!(
                 "warning: {caveat}. The backup may fail to roll forward, so older ones are kept. Test it \
-                 with `kingbus backup drill`."
+                 with `kingbus backups drill`."
             ));
         }
         let text = format!(

@@ -1,4 +1,4 @@
-//! Implements `kingbus backup drill`.
+//! Implements `kingbus backups drill`.
 
 use std::path::PathBuf;
 use std::time::Instant;

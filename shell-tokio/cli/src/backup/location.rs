@@ -17,7 +17,7 @@ use crate::client::Client;
 use crate::client::node_args::NodeArgs;
 
 pub(crate) const NO_BACKUP: &str =
-    "The archive has no intact backup of this stream. Take one with `kingbus backup create`.";
+    "The archive has no intact backup of this stream. Take one with `kingbus backups create`.";
 
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Archive")]
@@ -79,8 +79,8 @@ pub(crate) fn list_backups(bucket: &Bucket) -> Result<Backups> {
 /// Returns a backup that can be read.
 pub(crate) fn named<'a>(backups: &'a Backups, name: &str) -> Result<&'a Arc<Backup>> {
     let listed = backups.get(name);
-    let listed =
-        listed.with_context(|| format!("There is no backup {name}. See `kingbus backup list`."))?;
+    let listed = listed
+        .with_context(|| format!("There is no backup {name}. See `kingbus backups list`."))?;
     if let Some(corruption) = &listed.corruption {
         bail!("{name} cannot be restored: {corruption}.");
     }

@@ -1,4 +1,4 @@
-//! Implements `kingbus backup`. `list`, `fetch` and `remove` use only the archive, so they work when all
+//! Implements `kingbus backups`. `list`, `fetch` and `remove` use only the archive, so they work when all
 //! nodes are down.
 
 mod create;
@@ -116,7 +116,7 @@ fn list(bucket: &Bucket) -> Result<()> {
             &json!({ "backups": status.backups, "recovery_window": status.recovery_window }),
         );
     } else if status.backups.is_empty() {
-        return message("There is no backup. Take one with `kingbus backup create`.");
+        return message("There is no backup. Take one with `kingbus backups create`.");
     }
     let heads = [
         "NAME", "TAKEN", "METHOD", "SIZE", "STORED", "DRILL", "STATE",
@@ -180,7 +180,7 @@ fn remove(bucket: &Bucket, name: &str, confirm: &ConfirmArgs) -> Result<()> {
     objects
         .iter()
         .find(|object| matches!(object.kind, ObjectKind::Backup | ObjectKind::Started))
-        .with_context(|| format!("There is no backup {name}. See `kingbus backup list`."))?;
+        .with_context(|| format!("There is no backup {name}. See `kingbus backups list`."))?;
     let recovery = Recovery::new(&contents, None);
     let usable = Vec::from_iter(recovery.usable().map(|listed| &listed.backup.name));
     let is_agreed = if usable == [name] {

@@ -1,4 +1,4 @@
-//! Implements `kingbus stream`, and the draining of nodes.
+//! Implements `kingbus streams`, and the draining of nodes.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -47,7 +47,8 @@ pub(crate) enum StreamCommand {
     /// List the streams, with their nodes, sources and lag
     List(ClusterArgs),
     /// Create a stream, with a source if --host and --user are given
-    Create {
+    #[command(alias = "create")]
+    Add {
         #[command(flatten)]
         stream: Target,
         #[command(flatten)]
@@ -84,8 +85,8 @@ pub(crate) enum StreamCommand {
         node: u64,
     },
     /// Delete a stream with its binlog, accounts, consumers and sinks. Its archive is kept
-    #[command(alias = "remove")]
-    Delete {
+    #[command(alias = "delete")]
+    Remove {
         #[command(flatten)]
         stream: Target,
         #[command(flatten)]
@@ -148,7 +149,7 @@ impl StreamCommand {
                 cluster.client()?.call(&endpoints::STREAMS)?,
                 |all: Overview| stream_text::streams(&all.streams),
             ),
-            StreamCommand::Create {
+            StreamCommand::Add {
                 stream,
                 place,
                 settings,
@@ -203,7 +204,7 @@ impl StreamCommand {
                 client.call(&endpoints::REBUILD_STREAM.of(&stream.name).body(&body))?;
                 stream.await_rebuild(&client, node)
             }
-            StreamCommand::Delete { stream, confirm } => stream.delete(&confirm),
+            StreamCommand::Remove { stream, confirm } => stream.delete(&confirm),
         }
     }
 }
@@ -212,7 +213,7 @@ impl Target {
     fn find<'a>(&self, all: &'a Overview) -> Result<&'a StreamOverview> {
         all.stream(&self.name).with_context(|| {
             format!(
-                "There is no stream '{}'. See `kingbus stream list`.",
+                "There is no stream '{}'. See `kingbus streams list`.",
                 self.name
             )
         })
@@ -443,7 +444,7 @@ fn wait(
 }
 
 fn overview_after_change(client: &Client) -> Result<Overview> {
-    poll_after_change("`kingbus stream list`", || client.get(&endpoints::STREAMS))
+    poll_after_change("`kingbus streams list`", || client.get(&endpoints::STREAMS))
 }
 
 fn nodes(stream: &StreamOverview) -> String {

@@ -52,7 +52,7 @@ pub(super) fn confirm_move(
         let all = client.get(&endpoints::STREAMS)?;
         let stream = all
             .stream(name)
-            .with_context(|| format!("There is no stream '{name}'. See `kingbus stream list`."))?;
+            .with_context(|| format!("There is no stream '{name}'. See `kingbus streams list`."))?;
         let mut text = format!(
             "Current nodes: {}. New nodes: {}. Each new one copies {} of binlog.\n",
             joined(&stream.nodes),
@@ -93,7 +93,7 @@ pub(super) fn stall_by_quota(
     let all = client.get(&endpoints::STREAMS)?;
     let stream = all
         .stream(name)
-        .with_context(|| format!("There is no stream '{name}'. See `kingbus stream list`."))?;
+        .with_context(|| format!("There is no stream '{name}'. See `kingbus streams list`."))?;
     let is_reached = quota.is_some_and(|quota| quota > 0 && stream.retained_bytes >= quota);
     Ok(is_reached.then(|| {
         format!(

@@ -27,10 +27,10 @@ pub(super) fn roll_back(args: &ClusterArgs, stream: &StreamOverview) -> String {
         ),
         Ok(false) => format!(
             "The stream '{name}' exists and keeps trying. Correct it with `kingbus source set --stream \
-             {name}`, or run `kingbus stream delete {name}`."
+             {name}`, or run `kingbus streams remove {name}`."
         ),
         Err(error) => format!(
-            "Cannot confirm that the stream '{name}' was removed: {error}\nIf `kingbus stream list` still \
+            "Cannot confirm that the stream '{name}' was removed: {error}\nIf `kingbus streams list` still \
              shows it, it may be paused, which blocks semi-sync commits. Run `kingbus source resume --stream \
              {name}`, and check `kingbus status --stream {name}` for binlog before you delete it."
         ),

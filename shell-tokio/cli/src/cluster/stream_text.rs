@@ -57,7 +57,7 @@ pub(crate) fn overview(all: &Overview, colours: bool) -> String {
     if !shown.is_empty() {
         out += &format!("\n{}", streams(&shown));
     }
-    out + "\n`kingbus stream list` lists all streams, and `kingbus status --stream NAME` shows one.\n"
+    out + "\n`kingbus streams list` lists all streams, and `kingbus status --stream NAME` shows one.\n"
 }
 
 /// Returns the alerts, with the names of their streams in the text.

@@ -319,7 +319,7 @@ fn literal(of_type: Type, value: &DeValue<'_>) -> Result<Value> {
 
 fn known_keys(kind: Kind) -> String {
     if kind == Kind::Sink {
-        return "A sink has `start`, and the settings of `kingbus sink add` with _ for -"
+        return "A sink has `start`, and the settings of `kingbus sinks add` with _ for -"
             .to_owned();
     }
     let keys = kind.keys().into_iter().map(|key| match key.is_secret {

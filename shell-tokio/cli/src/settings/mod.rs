@@ -47,7 +47,7 @@ fn export(node: &NodeArgs) -> Result<()> {
         let exists = fleet.names().contains(&name.as_str());
         ensure!(
             exists,
-            "There is no stream '{name}'. See `kingbus stream list`."
+            "There is no stream '{name}'. See `kingbus streams list`."
         );
         return print([fleet.ask_one(name, fetch)?]);
     }

@@ -37,7 +37,7 @@ fn restore_window(status: &ArchiveStatus) -> String {
         .iter()
         .filter(|backup| backup.problem.is_none());
     let (Some(window), Some(newest)) = (&status.recovery_window, usable.clone().next_back()) else {
-        return "the archive has no usable backup; see `kingbus backup`".to_owned();
+        return "the archive has no usable backup; see `kingbus backups`".to_owned();
     };
     let drill = status.last_drill.as_ref().map_or_else(
         || "no drill yet".to_owned(),

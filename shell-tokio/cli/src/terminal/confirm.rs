@@ -18,7 +18,7 @@ pub(crate) struct ConfirmArgs {
     /// Show the effect without changing anything
     #[arg(long)]
     dry_run: bool,
-    /// Do not ask for confirmation. Without a terminal, this is implied except for `stream delete`,
+    /// Do not ask for confirmation. Without a terminal, this is implied except for `streams remove`,
     /// `replicas rebuild` and `settings apply --prune`
     #[arg(long, short)]
     yes: bool,

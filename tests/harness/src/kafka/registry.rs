@@ -39,7 +39,7 @@ impl FakeRegistry {
         }
     }
 
-    /// Returns the options of `kingbus sink add`.
+    /// Returns the options of `kingbus sinks add`.
     pub fn options(&self) -> String {
         let directory = self.directory.display();
         format!(

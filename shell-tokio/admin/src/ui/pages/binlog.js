@@ -129,7 +129,7 @@ function backupsPanel({ backups, recovery_window: window }) {
       ['Stored', (backup) => bytes(backup.stored_bytes), 'number'],
       ['Drill', ({ drill }) => drill && `${drill.result.replace('_', ' ')}, ${dateTime(drill.ended)}`],
       ['State', backupState, 'wide wraps'],
-    ], 'The archive has no backup. Take one with `kingbus backup create`.'));
+    ], 'The archive has no backup. Take one with `kingbus backups create`.'));
 }
 
 /** @param {Schema<'BackupStatus'>} backup */

@@ -117,7 +117,7 @@ function add() {
   confirm('Add a sink', 'Add', [
     h('label', {}, 'Name', name), h('label', {}, 'Kafka brokers or webhook URL', destination),
     h('label', {}, 'Tables', tables), h('label', {}, 'Format', format), ...start.labels,
-    h('p', {}, message('For TLS, SASL and topic options, use `kingbus sink add`.')),
+    h('p', {}, message('For TLS, SASL and topic options, use `kingbus sinks add`.')),
   ], async () => {
     const to = destination.value.trim();
     const kind = to.includes('://') ? 'url' : 'kafka';

@@ -85,6 +85,6 @@ pub(crate) async fn describe(
 fn not_found() -> Refusal {
     Refusal::new(
         ErrorCode::NotFound,
-        "There is no such sink. See `kingbus sink list`.",
+        "There is no such sink. See `kingbus sinks list`.",
     )
 }

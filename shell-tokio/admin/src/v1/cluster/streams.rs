@@ -86,7 +86,7 @@ async fn list(port: Port) -> Json<Overview> {
 
 async fn get(port: Port, Path(name): Path<String>) -> Result<Json<StreamOverview>, Failure> {
     let found = port.host.lock().view().overview().stream(&name).cloned();
-    let text = "There is no such stream. See `kingbus stream list`.";
+    let text = "There is no such stream. See `kingbus streams list`.";
     Ok(Json(
         found.ok_or_else(|| Refusal::new(ErrorCode::NotFound, text))?,
     ))

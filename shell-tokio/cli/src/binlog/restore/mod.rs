@@ -115,7 +115,7 @@ impl RestoreArgs {
             .filter(|backup| point.executed.contains_set(&backup.gtids));
         let backup = earlier.next().with_context(|| {
             format!(
-                "The target is before {}, which was taken {} UTC. `kingbus backup list` shows all backups.",
+                "The target is before {}, which was taken {} UTC. `kingbus backups list` shows all backups.",
                 oldest.name,
                 timestamp::seconds_text(oldest.taken_s)
             )

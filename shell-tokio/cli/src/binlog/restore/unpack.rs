@@ -111,7 +111,7 @@ pub(crate) fn advice(backup: &Backup) -> String {
             )
         }
         Method::External => format!(
-            "{name} is the output of {}. Get it with `kingbus backup fetch {name} --output FILE`, and \
+            "{name} is the output of {}. Get it with `kingbus backups fetch {name} --output FILE`, and \
              restore it with that tool. Then run this command with --backup-gtids {} instead of \
              --from-backup.",
             backup.tool,

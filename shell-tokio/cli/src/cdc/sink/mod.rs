@@ -1,4 +1,4 @@
-//! Implements `kingbus sink`.
+//! Implements `kingbus sinks`.
 
 mod settings;
 mod text;
@@ -156,7 +156,7 @@ impl SinkCommand {
                 let secret = generated_secret(&added.value)
                     .map(|key| format!("Signing secret, shown only now: {key}"));
                 let text =
-                    format!("Added sink '{name}'. Check it with `kingbus sink show {name}`.\n");
+                    format!("Added sink '{name}'. Check it with `kingbus sinks show {name}`.\n");
                 done(&(text + &secret.unwrap_or_default()), added.value)
             }
             SinkCommand::Set {
@@ -253,7 +253,7 @@ impl StaleArgs {
         }
         if status.state == SinkState::Paused {
             warn(&format!(
-                "The sink is paused. The repair starts after `kingbus sink resume {}`.",
+                "The sink is paused. The repair starts after `kingbus sinks resume {}`.",
                 status.name
             ));
         }
@@ -367,7 +367,7 @@ impl Named {
         }
         if checks.len() > CHECKS_SHOWN_MAX {
             warn(&format!(
-                "`kingbus sink test {}` shows more problems.",
+                "`kingbus sinks test {}` shows more problems.",
                 self.name
             ));
         }

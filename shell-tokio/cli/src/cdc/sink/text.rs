@@ -136,7 +136,7 @@ pub(super) fn consequences(changed: &SinkSettings, details: SinkDetails) -> Vec<
             status
                 .report
                 .warning
-                .map(|text| format!("{text}. See `kingbus sink show {}`.", status.name)),
+                .map(|text| format!("{text}. See `kingbus sinks show {}`.", status.name)),
         );
     }
     if changed.tables.is_some() && !added_tables.is_empty() {
@@ -146,8 +146,7 @@ pub(super) fn consequences(changed: &SinkSettings, details: SinkDetails) -> Vec<
         ));
     }
     if changed.url.is_some() || changed.kafka.is_some() {
-        let text =
-            "If this destination lacks the earlier rows, run `kingbus sink reset` with --snapshot.";
+        let text = "If this destination lacks the earlier rows, run `kingbus sinks reset` with --snapshot.";
         warnings.push(text.to_owned());
     }
     warnings
@@ -240,13 +239,13 @@ pub(super) fn missing_sweep(settings: &SinkSettings) -> Option<&'static str> {
 fn repair_advice(status: &SinkStatus, settings: &SinkSettings) -> String {
     let sink = &status.name;
     let has = |reason| status.tables.iter().any(|one| one.reason == Some(reason));
-    let mut text = format!("To read the stale tables again, run `kingbus sink repair {sink}`.\n");
+    let mut text = format!("To read the stale tables again, run `kingbus sinks repair {sink}`.\n");
     if let Some(option) = missing_sweep(settings) {
         text += &format!("Without {option}, that deletes no rows at the destination.\n");
     }
     if has(StaleReason::LeftoverRows) && compares(settings) {
         text += &format!(
-            "Old rows that one repair has left usually survive the next. `kingbus sink verify {sink}` says \
+            "Old rows that one repair has left usually survive the next. `kingbus sinks verify {sink}` says \
              why, and how to remove them.\n"
         );
     }
@@ -255,6 +254,6 @@ fn repair_advice(status: &SinkStatus, settings: &SinkSettings) -> String {
                  first, and acknowledge it once it has been read.\n";
     }
     text + &format!(
-        "To accept them as they are, run `kingbus sink ack {sink}`. Both take --tables.\n"
+        "To accept them as they are, run `kingbus sinks ack {sink}`. Both take --tables.\n"
     )
 }

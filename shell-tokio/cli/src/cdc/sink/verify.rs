@@ -1,4 +1,4 @@
-//! Compares a sink's tables with their topics, for `sink verify` and `sink repair --dry-run`.
+//! Compares a sink's tables with their topics, for `sinks verify` and `sinks repair --dry-run`.
 
 use anyhow::{Result, anyhow, bail};
 use clap::Args;
@@ -39,7 +39,7 @@ impl VerifyArgs {
         require_tables(name, &tables, self.tables.as_deref())?;
         let names = select(tables, self.tables.as_deref())?;
         if names.is_empty() {
-            bail!("Sink '{name}' has no such tables. `kingbus sink show {name}` lists them.");
+            bail!("Sink '{name}' has no such tables. `kingbus sinks show {name}` lists them.");
         }
         let all = compare(&self.sink, names)?;
         let count = |result| all.iter().filter(|table| table.result == result).count();
@@ -54,7 +54,7 @@ impl VerifyArgs {
             .find(|table| table.result == VerifyResult::Different)
         {
             let table = printable(&first.table).replace('\'', r"'\''");
-            let repair = format!("`kingbus sink repair {name} --tables '{table}'`");
+            let repair = format!("`kingbus sinks repair {name} --tables '{table}'`");
             if first.differences.undeletable > 0 {
                 bail!(
                     "{different} table(s) differ from their topics. To remove the old rows of {}, delete \
@@ -78,7 +78,7 @@ pub(super) fn dry_run(sink: &Named, patterns: Option<&str>) -> Result<()> {
     let names = select(repairable(tables, patterns), patterns)?;
     if names.is_empty() {
         return message(&format!(
-            "No stale table is selected. To compare the live ones, run `kingbus sink verify {}`.",
+            "No stale table is selected. To compare the live ones, run `kingbus sinks verify {}`.",
             sink.name
         ));
     }
@@ -120,7 +120,7 @@ pub(super) fn require_tables(
     for part in parts.filter(|part| !part.trim().starts_with('!')) {
         if select(tables.to_vec(), Some(part))?.is_empty() {
             bail!(
-                "Sink '{name}' has no table {part}. `kingbus sink show {name}` lists its tables."
+                "Sink '{name}' has no table {part}. `kingbus sinks show {name}` lists its tables."
             );
         }
     }

@@ -214,7 +214,7 @@ fn only_copy(node: &StoppedNode, registry: &Registry, name: &str) -> Result<(Con
     let copy = found.with_context(|| {
         format!(
             "the cluster has other nodes, so the stream must first exist on this node alone. Create it \
-             with `kingbus stream create {name} --nodes {own}`"
+             with `kingbus streams add {name} --nodes {own}`"
         )
     })?;
     let identity = node.identity.of_stream(copy.stream);

@@ -95,7 +95,7 @@ impl ImportArgs {
         let config = &stopped.config;
         let executed = import(files, config, &stopped.identity).await?;
         let others = match config.cluster {
-            Some(_) if config.stream.is_some() => " Add copies with `kingbus stream move`.",
+            Some(_) if config.stream.is_some() => " Add copies with `kingbus streams move`.",
             Some(_) => " Add other nodes with `kingbus members add`.",
             None => "",
         };

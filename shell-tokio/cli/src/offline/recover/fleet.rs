@@ -107,7 +107,7 @@ impl RecoverArgs {
             except.insert_str(0, ", except for ");
         }
         let text = format!(
-            "Recovered{except}. Start {members} with the existing data, and watch `kingbus stream list`. \
+            "Recovered{except}. Start {members} with the existing data, and watch `kingbus streams list`. \
              If fewer than three voters are left, use `kingbus members promote` or `kingbus members add`."
         );
         done(&text, fields)?;

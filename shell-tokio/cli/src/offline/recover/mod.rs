@@ -201,7 +201,7 @@ impl RecoverArgs {
         force(&node.config, &node.identity, &NewCluster::default())?;
         let saved = copies::load(node.lock.path());
         let advice = if self.stream.other().is_some() {
-            "run `kingbus stream rebuild` for every other surviving copy."
+            "run `kingbus streams rebuild` for every other surviving copy."
         } else if saved.is_ok_and(|saved| saved.registry.streams.is_empty()) {
             "then add others with `kingbus members add`, each with a new node ID and an empty data directory."
         } else {
