@@ -7,7 +7,8 @@ use crate::State;
 /// The start of an exported file, before its streams.
 pub const HEADER: &str = "\
 # kingbus settings, for `kingbus settings apply`.
-# Secrets are not exported. Give one as KEY_file = \"PATH\" or KEY_env = \"VARIABLE\", or leave it out to keep it.
+# Secrets are not exported. Give one as KEY_file = \"PATH\" or KEY_env = \"VARIABLE\".
+# One that is left out keeps its value.
 ";
 
 /// Returns the tables of one stream. Equal settings give the same text, whichever server is the source.

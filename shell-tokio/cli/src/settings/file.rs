@@ -214,7 +214,13 @@ impl Reader<'_> {
 
     fn setting(&self, kind: Kind, name: &str, value: &DeValue<'_>) -> Result<(Key, Value)> {
         if let Some(key) = kind.key(name) {
-            let value = literal(key.of_type, value)?;
+            let value = match literal(Type::List, value) {
+                Ok(Value::Array(tables)) if name == "tables" => {
+                    let patterns = Vec::from_iter(tables.iter().filter_map(Value::as_str));
+                    patterns.join(",").into()
+                }
+                Ok(_) | Err(_) => literal(key.of_type, value)?,
+            };
             // An empty value removes a secret, and many URLs contain none.
             if key.is_secret && name != "url" && value != "" && value != Value::Array(Vec::new()) {
                 bail!("a secret does not belong in this file. Use {name}_file or {name}_env");
@@ -362,6 +368,13 @@ mod tests {
         assert_eq!(values(&sink), json!({ "headers": ["A: 1", "B: 2"] }));
         assert_eq!(file.line("a", &server, Some("password")), 2);
         assert_eq!(file.line("a", &sink, Some("start")), 4);
+    }
+
+    #[test]
+    fn tables_can_be_a_list() {
+        let file = parse("[streams.a.row_index]\ntables = ['shop.*', '!shop.log']").expect("valid");
+        let index = &file.streams["a"][&Section::of(Kind::RowIndex)];
+        assert_eq!(index.values["tables"], "shop.*,!shop.log");
     }
 
     #[test]
