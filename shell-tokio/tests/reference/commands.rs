@@ -11,15 +11,39 @@ const HEAD: &str = "\
 `kingbus --help` lists the commands, and `kingbus COMMAND --help` shows a command's options and examples. A
 noun without a verb, such as `kingbus members`, means `list` or `show`. `KINGBUS_LOG` sets the log level of
 `kingbus serve`: `error`, `warn`, `info` (the default) or `debug`.
+";
+
+const RULES: &str = "
+## Conventions
+
+| kind | form |
+|---|---|
+| switch | `--flag` or `--flag=true` turns it on, and `--flag=false` turns it off |
+| range | from `--since` (included) or `--after` (excluded) to `--until` |
+| collection | a plural with `list`, `add` and `remove`, such as `kingbus sinks remove NAME` |
+| single setting | a singular with `show`, `set` and `unset`, such as `kingbus retention unset` |
+
+The spellings of earlier releases still work. [Positions](values.md#positions) can be GTIDs, SCNs or times.
+
+## JSON output
 
 Every command takes `--json`, and then prints one JSON document to standard output. A command that changes
-something prints an object with a `message` and, where it has any, its results. Progress and errors go to
-standard error as text. `changes`, `events --follow` and `status --watch` print one document per line, and
-`serve` logs as JSON.
+something prints an object with a `message` and, where it has any, its results. `changes`, `events --follow`
+and `status --watch` print one document per line, and `serve` logs as JSON.
+
+Progress and errors go to standard error as text. A command that fails before it has printed its document
+prints one with the `error` and its [`code`](api.md#errors) instead, except for `changes` and `serve`.
+
+## Several nodes
+
+`--admin kb1,kb2,kb3` uses the first of these nodes that responds and has a leader. The node is chosen
+before anything is changed. `members rejoin` and `members ok-to-stop` are about one node, and take only one
+address.
 
 A command that is refused because the cluster has no leader waits up to 10 s for an election, and then tries
-again. A command that times out is not repeated, because it may still take effect. That happens to one that is
-sent in the moment between a leader's failure and the start of the election.
+again. A command that times out is not repeated, at that node or at another, because it may still take
+effect. That happens to one that is sent in the moment between a leader's failure and the start of the
+election.
 ";
 
 const TO_OVERVIEW: &str = "
@@ -82,6 +106,12 @@ pub(crate) fn pages() -> (String, Vec<(&'static str, String)>) {
                 "\n## `{path}`\n\n{}.\n",
                 about.trim_end_matches('.').replace("\n\n", ". ")
             );
+            let examples = Vec::from_iter(help::examples(&path));
+            assert!(
+                !examples.is_empty(),
+                "`{path}` needs a line in examples.txt"
+            );
+            page += &format!("\n```\n{}\n```\n", examples.join("\n"));
             let rows: Vec<_> = arguments(command)
                 .filter(|argument| !is_shared(argument))
                 .map(row)
@@ -101,8 +131,8 @@ pub(crate) fn pages() -> (String, Vec<(&'static str, String)>) {
         topics.push([format!("[{title}]({name}.md)"), names.join(", ")]);
     }
     let overview = format!(
-        "{HEAD}{}\n## Connection options\n\nAll commands connect to a running node and take these options, \
-         except {}:\n{}",
+        "{HEAD}{}{RULES}\n## Connection options\n\nAll commands connect to a running node and take these \
+         options, except {}:\n{}",
         table(["page", "commands"], topics),
         offline.join(", "),
         table(head, shared.iter().map(|argument| row(argument)))
