@@ -1,6 +1,7 @@
 //! Generates `docs/reference/` and `docs/openapi.json` from the code. The tests fail if a file is
 //! out of date, and rewrite it if `REFERENCE=write` is set.
 
+mod alerts;
 mod commands;
 mod keys;
 mod openapi;
@@ -20,7 +21,7 @@ const EXIT_CODES: &str = "
 | 0 | Success. For `kingbus serve`, a clean shutdown on SIGTERM or SIGINT |
 | 1 | Failure. Standard error gives the cause and the remedy |
 | 2 | Invalid command line |
-| 3 | `failover`, `history`, `recover`, `source set` or `streams add` did only part of its job |
+| 3 | `failover`, `history`, `recover`, `settings apply`, `source set` or `streams add` did only part of its job |
 
 `kingbus status --check` exits with 1 if there is a critical alert or a warning, and with 2 if the node is
 unreachable. `kingbus doctor` exits with 1 if a check fails, and likewise with 2.
@@ -30,6 +31,7 @@ unreachable. `kingbus doctor` exits with 1 if a check fails, and likewise with 2
 fn pages_say_what_the_code_does() {
     let (overview, commands) = commands::pages();
     let pages = [
+        ("alerts", alerts::page()),
         ("configuration", keys::page()),
         ("commands", overview + EXIT_CODES),
         ("http", requests::page()),
