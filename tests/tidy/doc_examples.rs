@@ -6,6 +6,7 @@ use std::path::Path;
 use kingbus_cli::booleans;
 use kingbus_harness::tree::{files, none, root};
 use kingbus_platform::config::Config;
+use kingbus_settings::Kind;
 use toml::{Table, Value};
 
 /// Stand-in for every secret file.
@@ -103,6 +104,23 @@ fn read(part: &str) -> Result<Config, String> {
     read.map_err(|error| error.to_string())
 }
 
+/// Returns the keys of a settings file that `kingbus settings apply` does not know.
+fn unknown_settings(text: &str) -> Vec<&str> {
+    let mut kind = Kind::Stream;
+    let mut unknown = Vec::new();
+    for line in text.lines() {
+        if let Some(header) = line.strip_prefix("[streams.") {
+            let table = header.split(['.', ']']).nth(1);
+            let known = Kind::TABLES.iter().find(|(_, name)| Some(*name) == table);
+            kind = known.map_or(Kind::Stream, |(kind, _)| *kind);
+        } else if let Some((key, _)) = line.split_once(" = ") {
+            let name = key.trim_end_matches("_file").trim_end_matches("_env");
+            unknown.extend(kind.key(name).is_none().then_some(key));
+        }
+    }
+    unknown
+}
+
 /// Returns the words of the `kingbus ...` command in a shell line, if there is one.
 fn command(line: &str) -> Option<Vec<String>> {
     let is_end =
@@ -142,7 +160,10 @@ fn configurations_on_pages_are_read() {
     for block in blocks() {
         for text in configurations(&block) {
             count += 1;
-            if let Err(error) = read(&text) {
+            if text.starts_with("[streams.") {
+                let unknown = unknown_settings(&text).into_iter();
+                wrong.extend(unknown.map(|key| format!("{}: {key}", block.place)));
+            } else if let Err(error) = read(&text) {
                 wrong.push(format!("{}: {error}", block.place));
             }
         }
@@ -154,6 +175,23 @@ fn configurations_on_pages_are_read() {
         }
     }
     none("configurations that no node reads", wrong);
+}
+
+#[test]
+fn reference_has_every_key_of_a_settings_file() {
+    let page = std::fs::read_to_string(root().join("docs/reference/settings.md")).expect("text");
+    // The keys of a sink are in the generated command reference.
+    let kinds = Kind::TABLES.map(|(kind, _)| kind).into_iter();
+    let kinds = kinds
+        .filter(|kind| *kind != Kind::Sink)
+        .chain([Kind::Stream]);
+    let keys = kinds
+        .flat_map(Kind::keys)
+        .map(|key| format!("`{}`", key.name));
+    none(
+        "undocumented keys",
+        keys.filter(|key| !page.contains(key)).collect(),
+    );
 }
 
 #[test]
