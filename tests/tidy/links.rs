@@ -77,22 +77,16 @@ fn links_lead_somewhere() {
 }
 
 #[test]
-fn every_page_is_in_a_table_of_pages() {
+fn every_page_is_in_the_table_of_contents() {
+    let docs = root().join("docs");
+    let contents = std::fs::read_to_string(docs.join("SUMMARY.md")).expect("text");
+    // findings.md is only a redirect, for the alert rules of earlier releases.
+    let listed = links(&contents).map(|(_, link)| link);
+    let listed = Vec::from_iter(listed.chain(["SUMMARY.md", "findings.md"]).map(Path::new));
     let mut lost = Vec::new();
     for (page, _) in files("docs", ".md") {
-        let page = page.strip_prefix(root()).expect("in the tree");
-        // Only a redirect, for the alert rules of earlier releases.
-        if page == Path::new("docs/findings.md") {
-            continue;
-        }
-        let table = match page.starts_with("docs/internals") {
-            true => "ARCHITECTURE.md",
-            false => "README.md",
-        };
-        let rows = std::fs::read_to_string(root().join(table)).expect("text");
-        let mut rows = rows.lines().filter(|line| line.starts_with('|'));
-        if !rows.any(|row| links(row).any(|(_, link)| Path::new(link) == page)) {
-            lost.push(format!("{}: not in a table of {table}", page.display()));
+        if !listed.contains(&page.strip_prefix(&docs).expect("in the tree")) {
+            lost.push(format!("{}: not in docs/SUMMARY.md", page.display()));
         }
     }
     none("pages that nobody finds", lost);
