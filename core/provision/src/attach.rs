@@ -42,8 +42,7 @@ impl Attach {
         let mut plan = Plan::default();
         start_maintenance(&mut plan, &target);
         if self.as_candidate || target.is_candidate() {
-            settings::make_read_only(&mut plan, server, seen);
-            settings::install_plugins(&mut plan, server, seen);
+            settings::prepare_candidate(&mut plan, server, seen);
         } else if seen.is_writable() {
             plan.notes.push(format!(
                 "{server} is writable, so a client can make its data differ from the source's."

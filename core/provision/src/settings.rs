@@ -42,6 +42,12 @@ pub(crate) fn enable_strict_mode(plan: &mut Plan, server: &Server, seen: &Observ
     }
 }
 
+/// The plugins come first, because that step depends on `super_read_only` being as it was observed.
+pub(crate) fn prepare_candidate(plan: &mut Plan, server: &Server, seen: &Observation) {
+    install_plugins(plan, server, seen);
+    make_read_only(plan, server, seen);
+}
+
 /// Installs the semi-sync plugin, which stays disabled, and the clone plugin.
 pub(crate) fn install_plugins(plan: &mut Plan, server: &Server, seen: &Observation) {
     let role = seen.release().semi_sync_role();
@@ -89,5 +95,33 @@ pub(crate) fn disable_semi_sync(plan: &mut Plan, server: &Server, seen: &Observa
             "Disable semi-sync",
             statements_of(&actions, seen.dialect()),
         );
+    }
+}
+
+#[test]
+fn candidate_gets_its_plugins_while_super_read_only_is_off() {
+    let server = Server {
+        host: "db2".to_owned(),
+        port: 3306,
+    };
+    for initial in ["OFF", "ON"] {
+        let seen = Observation {
+            version: "8.4.2".to_owned(),
+            variables: [("super_read_only".to_owned(), initial.to_owned())].into(),
+            ..Observation::default()
+        };
+        let mut plan = Plan::default();
+        prepare_candidate(&mut plan, &server, &seen);
+        let mut is_fenced = initial == "ON";
+        let mut installed = 0;
+        for statement in plan.steps.iter().flat_map(|step| step.statements()) {
+            if let Some(value) = statement.strip_prefix("SET GLOBAL super_read_only = ") {
+                is_fenced = value == "ON";
+            } else if statement.starts_with("INSTALL PLUGIN") {
+                assert!(!is_fenced, "{statement}");
+                installed += 1;
+            }
+        }
+        assert_eq!((installed, is_fenced), (2, true));
     }
 }
