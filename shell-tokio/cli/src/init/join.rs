@@ -1,5 +1,6 @@
 //! Implements `kingbus init --join`, which derives the configuration of new nodes from a running node's.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -7,6 +8,8 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, bail, ensure};
 use kingbus_admin_api::endpoints;
 use kingbus_admin_api::source::ReplicaSettings;
+use kingbus_base::types::NodeId;
+use kingbus_log::members::{REJOIN_STEP, configured};
 use kingbus_platform::config::{Config, user_input};
 use kingbus_platform::secret::Secret;
 use serde_json::json;
@@ -84,21 +87,16 @@ pub(super) fn run(
             file.display()
         );
     }
-    let configured = template
+    let in_file = template
         .config
         .cluster
         .iter()
         .flat_map(|cluster| cluster.nodes.keys().copied());
-    let last_id = members
-        .iter()
-        .map(|member| member.id)
-        .chain(configured)
-        .max()
-        .unwrap_or(1);
+    let ids = unused_ids(members.iter().map(|member| member.id).chain(in_file));
     let new = cluster::parse(hosts)?;
     ensure!(!new.is_empty(), "--join: name the host of the new node");
     let mut additions = String::new();
-    for (id, (host, mut port)) in (last_id + 1..).zip(new) {
+    for (id, (host, mut port)) in ids.into_iter().zip(new) {
         let neighbors: Vec<u16> = members
             .iter()
             .filter(|one| one.host == host)
@@ -146,6 +144,17 @@ pub(super) fn run(
         &format!("{text}Then run:\n\n{additions}"),
         json!({ "files": names }),
     )
+}
+
+/// Lists the IDs for new nodes, starting after the highest in use. Node 1002 occupies ID 2, under which
+/// it is configured, and only a node with an ID below [`REJOIN_STEP`] can rejoin.
+fn unused_ids(used: impl Iterator<Item = u64>) -> Vec<u64> {
+    let used: BTreeSet<u64> = used.map(|id| configured(NodeId(id)).0).collect();
+    let last = used.last().copied().unwrap_or(0);
+    (last + 1..REJOIN_STEP)
+        .chain(1..last)
+        .filter(|id| !used.contains(id))
+        .collect()
 }
 
 fn secret(config: &Config) -> Result<Secret> {
@@ -204,7 +213,7 @@ impl Template {
         // The cluster has the current source.
         table.remove("source");
         let offset = if shares_host {
-            (member.id - self.config.node()) as u16
+            member.id.abs_diff(self.config.node()) as u16
         } else {
             0
         };
@@ -278,4 +287,16 @@ fn moved(listen: &str, member: &Member, offset: u16) -> String {
         return listen;
     }
     format!("{}:{port}", member.host)
+}
+
+#[test]
+fn new_node_gets_an_unused_id_that_can_rejoin() {
+    for (used, expected) in [
+        ([1, 2, 3], [4, 5]),
+        ([1, 1002, 3], [4, 5]),
+        ([1, 2, 2003], [4, 5]),
+        ([1, 1002, 998], [999, 3]),
+    ] {
+        assert_eq!(unused_ids(used.into_iter())[..2], expected, "{used:?}");
+    }
 }
