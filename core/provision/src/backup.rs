@@ -17,8 +17,6 @@ use crate::world::World;
 /// The cluster has this long to receive what the server has.
 const STORED_MS_MAX: u64 = 20_000;
 
-const XA_STARTS: &str = "SHOW GLOBAL STATUS LIKE 'Com_xa_start'";
-
 /// A server that can be backed up.
 pub struct Subject {
     server: Server,
@@ -38,7 +36,6 @@ pub struct DumpPlan {
     pub warnings: Vec<String>,
     /// A `FLOAT` column with values that the dump changes.
     pub rounded_column: Option<String>,
-    xa_starts: Vec<String>,
 }
 
 impl Subject {
@@ -130,7 +127,6 @@ impl Subject {
                  keeps them."
             ));
         }
-        let xa_starts = on(world, server).rows(XA_STARTS)?.concat();
         if !safety::prepared_transactions(world, server, seen)?.is_empty() {
             return refuse(
                 "it has prepared XA transactions, which a dump leaves out. Wait until they end, or take a \
@@ -146,7 +142,6 @@ impl Subject {
             options,
             warnings,
             rounded_column,
-            xa_starts,
         })
     }
 
@@ -162,11 +157,6 @@ impl Subject {
             gtids(&missing)
         );
         Err(Problem::CannotBackUp(reason).of(&self.server))
-    }
-
-    /// Whether an XA transaction can have been prepared when the dump took its snapshot.
-    pub fn has_used_xa(&self, world: &mut dyn World, plan: &DumpPlan) -> Result<bool, Error> {
-        Ok(on(world, &self.server).rows(XA_STARTS)?.concat() != plan.xa_starts)
     }
 }
 

@@ -141,6 +141,36 @@ fn slow_errant_killed_and_disturbed_dumps_are_not_trusted() {
 }
 
 #[test]
+fn slow_only_a_prepared_xa_transaction_casts_doubt_on_a_dump() {
+    let stage = Stage::start("backup-xa", Version::V8_4, "");
+    let operator = &stage.operator;
+    let paused = operator.directory().join("paused");
+    // The dump does not start until the file `paused` is removed.
+    let pause = "$(case $* in *--version*) ;; *) touch paused; \
+        while [ -e paused ]; do sleep 0.1; done ;; esac)";
+    operator.wrap_tool("mysqldump", pause);
+    let create = format!("backup create {}", host(&stage.source));
+    let lock_check = ["XA START 'x'", "XA END 'x'", "XA ROLLBACK 'x'"];
+    let prepare = [
+        "XA START 'x'",
+        "INSERT INTO shop.orders (item) VALUES ('rice')",
+        "XA END 'x'",
+        "XA PREPARE 'x'",
+    ];
+    for (statements, warns) in [(&lock_check[..], false), (&prepare[..], true)] {
+        let outcome = operator.run_while(&create, || {
+            if paused.exists() {
+                stage.source.run(statements);
+                fs::remove_file(&paused).expect("it exists");
+            }
+        });
+        outcome.expect(0, "Created");
+        let list = operator.run("backup").output;
+        assert_eq!(list.contains("usable, but XA"), warns, "{list}");
+    }
+}
+
+#[test]
 fn slow_corrupt_backup_does_not_replace_a_good_one() {
     let stage = Stage::start("backup-expiry", Version::V8_4, "keep_for = \"1d\"\n");
     let has = |name: &str, suffix: &str| stage.archive.join(format!("{name}.{suffix}")).exists();

@@ -24,7 +24,7 @@ use super::location::{ArchiveArgs, list_newest, refreshed_status};
 use super::new_name;
 use super::tool::{self, LOCK_TIMEOUT, MARIADB_BACKUP, STALL_TIMEOUT, mariadb_backup_for};
 use crate::binlog::restore::job::clock_time;
-use crate::binlog::restore::writes::ddl_during_dump;
+use crate::binlog::restore::writes::{ddl_during_dump, has_xa_prepare};
 use crate::client::node_args::NodeArgs;
 use crate::client::{Client, note};
 use crate::servers::connections::Connections;
@@ -210,7 +210,8 @@ impl Attempt {
         let end = Subject::inspect(&mut self.world, server)?.logged;
         backup.caveat = match ddl_during_dump(&self.client, &backup.gtids, &end)? {
             Some(gtid) => Some(format!("DDL ran during the dump, in {gtid}")),
-            None => subject.has_used_xa(&mut self.world, &plan)?.then(|| {
+            // The plan has refused those that were prepared earlier, and a restore applies later ones.
+            None => has_xa_prepare(&self.client, &subject.logged, &backup.gtids)?.then(|| {
                 "XA transactions ran during the dump, which leaves out prepared ones".to_owned()
             }),
         };

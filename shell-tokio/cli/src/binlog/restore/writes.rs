@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use kingbus_archive::Splitter;
-use kingbus_binlog::event::FormatDescription;
+use kingbus_binlog::event::{FormatDescription, kind};
 use kingbus_binlog::gtid::{Gtid, GtidSet};
 use kingbus_cdc::{ServiceWrites, Write, Writes};
 use kingbus_restore::ServiceTables;
@@ -16,6 +16,8 @@ use crate::terminal::progress::Progress;
 /// Looks at the writes of some transactions.
 trait Visitor {
     fn take(&mut self, gtid: Gtid, write: Write<'_>);
+
+    fn event(&mut self, _kind: u8) {}
 
     fn file(&mut self, _name: &str, _server_version: &str) {}
 
@@ -33,6 +35,10 @@ struct ServiceSearch {
 }
 
 struct FirstDdl(Option<Gtid>);
+
+struct XaSearch {
+    is_found: bool,
+}
 
 /// Searches for writes to a managed service's own tables. Once it has found one, it reads all transactions
 /// between `executed` and `target`.
@@ -78,6 +84,14 @@ pub(crate) fn ddl_during_dump(
     Ok(first.0)
 }
 
+/// Whether an XA transaction was prepared between these GTIDs. A server's XA counters cannot tell: kingbus's
+/// own check for locks increases them.
+pub(crate) fn has_xa_prepare(client: &Client, start: &GtidSet, end: &GtidSet) -> Result<bool> {
+    let mut search = XaSearch { is_found: false };
+    visit(client, start, end, &mut search)?;
+    Ok(search.is_found)
+}
+
 fn visit(
     client: &Client,
     executed: &GtidSet,
@@ -106,6 +120,7 @@ fn visit(
                 else {
                     return Ok(());
                 };
+                visitor.event(piece.head.kind);
                 let mut take = |write: Write<'_>| visitor.take(transaction.gtid, write);
                 match piece.offset {
                     0 => writes.start(piece.bytes, piece.checksum, &mut take),
@@ -166,5 +181,17 @@ impl Visitor for FirstDdl {
 
     fn is_done(&self, _: u64) -> bool {
         self.0.is_some()
+    }
+}
+
+impl Visitor for XaSearch {
+    fn take(&mut self, _: Gtid, _: Write<'_>) {}
+
+    fn event(&mut self, event_kind: u8) {
+        self.is_found |= event_kind == kind::XA_PREPARE;
+    }
+
+    fn is_done(&self, _: u64) -> bool {
+        self.is_found
     }
 }
