@@ -246,6 +246,7 @@ fn operators_change_something_and_replicas_do_not() {
             "REQUIRE_TABLE_PRIMARY_KEY_CHECK",
         ),
         ("KILL 7", "ERR 1094"),
+        ("FLUSH LOGS", "connect to that server directly"),
     ] {
         assert!(answers(&operator.query(sql)).contains(error), "{sql}");
     }

@@ -68,9 +68,7 @@ pub(crate) fn route(text: &str, statement: Option<&Statement>, upstream: &Upstre
         if text == "select $$" {
             return Route::Node;
         }
-        let is_administrative =
-            |words: String| ADMINISTRATIVE.iter().any(|start| words.starts_with(start));
-        return server_if(!sql::keywords(text).any(is_administrative));
+        return server_if(!is_administrative(text));
     };
     match statement {
         // FLUSH PRIVILEGES, which is about the node's accounts.
@@ -102,6 +100,11 @@ pub(crate) fn route(text: &str, statement: Option<&Statement>, upstream: &Upstre
         },
         Statement::Operate(_) | Statement::Account(..) => Route::Node,
     }
+}
+
+/// Whether any statement in the text is one that is never forwarded.
+pub(crate) fn is_administrative(text: &str) -> bool {
+    sql::keywords(text).any(|words| ADMINISTRATIVE.iter().any(|start| words.starts_with(start)))
 }
 
 fn contains(expression: &Expression, test: fn(&Expression) -> bool) -> bool {

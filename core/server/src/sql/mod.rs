@@ -16,6 +16,7 @@ pub(super) use self::statement::{
 };
 use self::token::{Kind, Token, tokens};
 pub(super) use self::token::{keywords, with_local_flushes};
+use super::passthrough::route::is_administrative;
 use super::result::SqlError;
 
 /// First keywords of MySQL statements, used to tell unsupported statements from syntax errors.
@@ -129,6 +130,14 @@ impl<'a> Parser<'a> {
             })
             .take(3)
             .collect();
+        if is_administrative(self.sql) {
+            let text = format!(
+                "kingbus does not support '{}', and never forwards administrative statements. To run it on \
+                 a MySQL server, connect to that server directly",
+                words.join(" ")
+            );
+            return SqlError::new(1235, "42000", text);
+        }
         let text = format!(
             "kingbus cannot answer '{}' itself. To forward queries, run `kingbus query-server set` and use \
              an account with the query privilege. Administrative statements are never forwarded. For the \
