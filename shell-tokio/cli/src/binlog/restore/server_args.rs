@@ -1,13 +1,13 @@
 //! Collects the two connections of a restore: from the command to the server, and from the server to
 //! a node.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
 use clap::Args;
 use kingbus_admin_api::binlog::RestorePoint;
-use kingbus_admin_api::headers::is_loopback;
+use kingbus_admin_api::headers::{host_name, is_loopback};
 use kingbus_api::dump::user_until;
 use kingbus_api::streams::{DEFAULT, login_name};
 use kingbus_failover::mysql::StoreAccount;
@@ -107,8 +107,7 @@ impl ChannelArgs {
                 let (host, port) = user_input::host(address).context("--node")?;
                 (host, port.unwrap_or(point.port))
             }
-            None if is_loopback(admin_address) => (local.to_string(), point.port),
-            None => (user_input::host(admin_address)?.0, point.port),
+            None => (node_host(admin_address, local)?, point.port),
         };
         let stream = node.stream.other().unwrap_or(DEFAULT);
         let user = &login_name(
@@ -139,5 +138,31 @@ impl ChannelArgs {
             password: password.reveal().to_owned(),
             compression: None,
         })
+    }
+}
+
+/// Returns the host of the admin port, as the server reaches it.
+fn node_host(admin_address: &str, local: IpAddr) -> Result<String> {
+    // A node on an address such as 127.0.0.2 does not listen on 127.0.0.1, from which connections come.
+    let is_alias = host_name(admin_address)
+        .parse::<Ipv4Addr>()
+        .is_ok_and(|ip| ip != Ipv4Addr::LOCALHOST);
+    if is_loopback(admin_address) && !(is_alias && local.is_loopback()) {
+        return Ok(local.to_string());
+    }
+    Ok(user_input::host(admin_address)?.0)
+}
+
+#[test]
+fn server_is_pointed_at_an_address_that_it_can_reach() {
+    for (admin, local, expected) in [
+        ("kb1:9306", "10.0.0.1", "kb1"),
+        ("127.0.0.1:9306", "10.0.0.1", "10.0.0.1"),
+        ("127.0.0.2:9306", "10.0.0.1", "10.0.0.1"),
+        ("127.0.0.2:9306", "127.0.0.1", "127.0.0.2"),
+        ("[::1]:9306", "127.0.0.1", "127.0.0.1"),
+    ] {
+        let host = node_host(admin, local.parse().expect("an address"));
+        assert_eq!(host.expect("a host"), expected, "{admin} from {local}");
     }
 }
