@@ -96,7 +96,7 @@ impl LagMonitor {
         candidates(topology)
             .map(|(server, watch)| CandidateLag {
                 server: server.to_string(),
-                replicating: watch.failing_since.is_none()
+                replicating: !has_channel_error(topology, server, watch)
                     && stop_reason(topology, server, watch).is_none(),
                 lag_ms: self.lag_ms(topology, watch),
                 problem: read_problem(topology, server, watch),
@@ -169,6 +169,14 @@ fn candidates<'a>(topology: Topology<'a>) -> impl Iterator<Item = (&'a Server, &
     topology
         .others()
         .filter(|(server, watch)| state.candidate(server).is_some() && watch.asked_at.is_some())
+}
+
+/// Unlike `Watch::failing_since`, which times an alert, this also holds while the source is down.
+fn has_channel_error(topology: Topology<'_>, server: &Server, watch: &Watch) -> bool {
+    watch
+        .current()
+        .and_then(|seen| topology.own_channel(server, seen))
+        .is_some_and(|channel| channel.error().is_some())
 }
 
 /// Explains why applications should not read from a candidate.

@@ -48,3 +48,19 @@ fn unrelated_candidate_keeps_its_metrics() {
     let lag = all.iter().find(|lag| lag.server == "db2:3306");
     assert!(lag.is_some_and(|lag| !lag.replicating), "{all:?}");
 }
+
+#[test]
+fn candidate_that_cannot_connect_is_not_replicating_even_if_the_source_is_down() {
+    for stream in [Stream::CaughtUp, Stream::Down] {
+        let mut set = Fixture::new();
+        set.node.stream = stream;
+        set.see(2, |seen| {
+            let channel = &mut seen.channels.as_mut().expect("a replica")[0];
+            channel.is_connected = false;
+            channel.receiver_error = Some("error 2003".to_owned());
+        });
+        let all = LagMonitor::default().status(&set.reconciler, &set.node.view());
+        let replicating: Vec<bool> = all.iter().map(|lag| lag.replicating).collect();
+        assert_eq!(replicating, [false, true], "{all:?}");
+    }
+}
