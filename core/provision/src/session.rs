@@ -19,6 +19,10 @@ pub const SESSION: &str =
 /// `ER_PARSE_ERROR`, whose message quotes the statement and so perhaps a password.
 const PARSE_ERROR: u16 = 1064;
 
+/// What `INSTALL PLUGIN` returns if `mysql.plugin` already has the row: `ER_GET_ERRNO` in 5.7, and later
+/// `ER_PLUGIN_INSTALL_ERROR`. Both have other causes too.
+const PLUGIN_ROW_ERRORS: [u16; 2] = [1030, 3883];
+
 /// Without a binlog, MariaDB refuses the usual query.
 const GTIDS_WITHOUT_BINLOG: &str = "SELECT '', '', @@GLOBAL.gtid_slave_pos";
 
@@ -160,6 +164,13 @@ pub(crate) fn rejection(server: &Server, statement: &str, code: u16, message: &s
         code,
         message: match code {
             PARSE_ERROR => "syntax error".to_owned(),
+            _ if PLUGIN_ROW_ERRORS.contains(&code) && statement.starts_with("INSTALL PLUGIN") => {
+                format!(
+                    "{}. If mysql.plugin already lists the plugin, as it does after a dump of all databases \
+                     was loaded, restart the server to load it. Then run this command again.",
+                    printable(message)
+                )
+            }
             _ => printable(message),
         },
     }
@@ -191,4 +202,22 @@ pub(crate) fn require(
         return Ok(());
     }
     Err(Problem::Privileges(missing.join(", ")).of(server))
+}
+
+#[test]
+fn plugin_that_is_listed_but_not_loaded_asks_for_a_restart() {
+    let server = Server {
+        host: "db2".to_owned(),
+        port: 3306,
+    };
+    let install = crate::settings::INSTALL_CLONE;
+    for (statement, code, expected) in [
+        (install, 3883, true),
+        (install, 1030, true),
+        (install, 1290, false),
+        ("DROP DATABASE shop", 1030, false),
+    ] {
+        let text = rejection(&server, statement, code, "failed").to_string();
+        assert_eq!(text.contains("restart the server"), expected, "{text}");
+    }
 }
