@@ -1,6 +1,7 @@
 //! Tests `replicas attach` and `detach`, and `init --join`.
 
-use std::fs;
+use std::time::Duration;
+use std::{fs, thread};
 
 use kingbus_harness::check::{connected_port, replica_status, wait_same_executed};
 use kingbus_harness::mysqld::{REPL, Server, Version};
@@ -59,6 +60,24 @@ fn replica_moves_only_if_that_gives_it_the_sources_data() {
 
     force(replica, &["INSERT INTO shop.items VALUES (9, 'errant', 0)"]);
     operator.run(&attach).expect(1, "has errant GTIDs");
+}
+
+#[test]
+fn slow_detached_replica_is_forgotten_without_a_warning() {
+    let (set, mut operator) = pair("detach", Version::V8_4);
+    operator.export("KINGBUS_SOURCE_PASSWORD", REPL);
+    let detach = format!("replicas detach {}", address(&set.servers[1]));
+    // A client counts as a replica after 10 s. The second time, it is not known at all.
+    thread::sleep(Duration::from_secs(12));
+    for _ in 0..2 {
+        operator
+            .run(&detach)
+            .expect(0, "replicates from the source");
+    }
+    let replicas = operator.run("replicas").expect(0, "").output;
+    assert!(!replicas.contains("disconnected"), "{replicas}");
+    let events = operator.run("events").expect(0, "").output;
+    assert!(!events.contains("Failed to forget"), "{events}");
 }
 
 #[test]

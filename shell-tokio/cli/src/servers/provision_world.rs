@@ -263,6 +263,8 @@ pub(crate) fn source_address(host: Option<&String>, port: Option<u16>) -> Result
 /// A node notices the disconnect only after a moment, and refuses to forget a connected replica.
 fn forget_replica(client: &Client, server_id: u32) -> Result<()> {
     const ATTEMPTS: u32 = 20;
+    /// The next health report tells the leader, and its next health check updates its roster.
+    const ROSTER_DELAY: Duration = Duration::from_secs(3);
     for _ in 0..ATTEMPTS {
         let status = fetch_status(client)?.status;
         let connected = all_replicas(&status);
@@ -273,6 +275,15 @@ fn forget_replica(client: &Client, server_id: u32) -> Result<()> {
             break;
         }
         std::thread::sleep(Duration::from_millis(500));
+    }
+    std::thread::sleep(ROSTER_DELAY);
+    // Not every replica is in the roster, and a refused request is a warning in the timeline.
+    let disconnected = fetch_status(client)?.status.disconnected_replicas;
+    if disconnected
+        .iter()
+        .all(|replica| replica.server_id != server_id)
+    {
+        return Ok(());
     }
     match client.call(&endpoints::FORGET_REPLICA.of(server_id)) {
         Err(error) if error.code() != ErrorCode::NotFound => Err(error.into()),
