@@ -56,7 +56,11 @@ fn command_vetoes_is_retried_can_be_skipped_and_fences() {
     };
 
     fail_on("before");
-    assert_contains(&set.source_fails(&["switch"]), &["`before` hook failed"]);
+    let veto = set.source_fails(&["switch"]);
+    assert_contains(&veto, &["`before` hook failed", "remains the source"]);
+    let is_sentence = |line: &str| line.contains("hook failed") && line.ends_with('.');
+    assert!(veto.lines().any(is_sentence), "{veto}");
+    assert!(!veto.contains("The source is still"), "{veto}");
     assert_eq!(set.writable(), [0]);
     pass_on("before");
 

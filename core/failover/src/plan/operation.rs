@@ -62,8 +62,10 @@ impl Planner<'_> {
             "failover"
         };
         let (to, source) = (&operation.to, self.source());
+        // The reason may end with the text of a hook or a server.
+        let reason = reason.trim_end().trim_end_matches('.');
         let text =
-            format!("The {kind} to {to} was abandoned, and {source} remains the source. {reason}");
+            format!("The {kind} to {to} was abandoned, and {source} remains the source. {reason}.");
         self.intents().abandon(&text);
     }
 

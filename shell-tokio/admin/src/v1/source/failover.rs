@@ -354,6 +354,10 @@ impl Port {
                         "{text} The source is now {address}."
                     )));
                 }
+                // An abandoned operation names the source itself, but a failed promotion does not.
+                (Some(text), _) if is_news && text.contains(&format!("{address} remains")) => {
+                    return Err(Refusal::rejected(text.clone()));
+                }
                 (Some(text), _) if is_news => {
                     return Err(Refusal::rejected(format!(
                         "{text} The source is still {address}."
