@@ -17,7 +17,12 @@ pub enum FileError {
     Repeats { again: GtidSet },
     #[error("the GTIDs {missing} are missing before it")]
     Gap { missing: GtidSet },
-    #[error("events are missing before position {position}; import the complete file")]
+    /// The file alone cannot show whether the files before it have what it omits.
+    #[error(
+        "events are missing before position {position}. If kingbus wrote this file after a failover or \
+         `--start now`, import the cluster's archive instead, whose manifests account for the gap. \
+         Otherwise, import the server's complete file"
+    )]
     Hole { position: u64 },
     #[error(
         "at position {position}: duplicate transaction {gtid}; import the files of one server only"

@@ -410,4 +410,6 @@ fn import_takes_a_hole_only_by_a_manifest_and_an_open_end_only_of_the_last_file_
         assert_eq!(imported(&in_use, false, is).is_ok(), is);
         assert!(imported(cut, false, is).is_err());
     }
+    let refusal = imported(&with_hole, false, true).expect_err("a hole");
+    assert!(refusal.to_string().contains("archive instead"), "{refusal}");
 }

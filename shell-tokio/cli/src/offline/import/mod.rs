@@ -154,7 +154,7 @@ async fn copy(all: &[File], stored: Option<String>, node: &mut OfflineNode) -> R
             node.import().end(nth == all.len())?;
             node.wait_committed().await
         };
-        let again = "The earlier files are imported; run the same command to resume";
+        let again = "The earlier files are imported, and the next import resumes from there";
         copied
             .await
             .map_err(|error| anyhow!("{}: {error:#}. {again}", file.name))?;
