@@ -20,7 +20,7 @@ pub enum FileError {
     /// The file alone cannot show whether the files before it have what it omits.
     #[error(
         "events are missing before position {position}. If kingbus wrote this file after a failover or \
-         `--start now`, import the cluster's archive instead, whose manifests account for the gap. \
+         `--after latest`, import the cluster's archive instead, whose manifests account for the gap. \
          Otherwise, import the server's complete file"
     )]
     Hole { position: u64 },
