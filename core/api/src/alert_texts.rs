@@ -159,8 +159,8 @@ impl Kind {
             Kind::IdentityMismatch => (
                 "impostor",
                 Critical,
-                "Its messages were discarded. Either a certificate was copied to another node, or the \
-                 cluster secret is compromised.",
+                "The peer's messages were discarded. Either a certificate was copied to another node, or \
+                 the cluster secret is compromised.",
                 "Identify the host. If it is not one of yours, rotate the cluster secret.",
             ),
             Kind::MalformedMessage => (
