@@ -126,7 +126,13 @@ async function topology(ui, show, candidate, replica) {
   await ui.card('Backups').waitFor();
   assert.deepEqual(await titles(), before);
 
-  // Without `report_host`, a candidate is recognized by its IP address.
+  // Without `report_host`, a candidate is recognized by its server ID, or else by its IP address.
+  await show(({ status }) => {
+    Object.assign(clients(status).find(({ name }) => name === candidate), { name: null });
+  });
+  await ui.sees(ui.card(candidate), 'via node');
+  await ui.card('Backups').waitFor();
+  assert.deepEqual(await titles(), before);
   await show(({ status, failover }) => {
     const own = clients(status).find(({ name }) => name === candidate);
     Object.assign(own, { name: null, client: 'repl@10.0.0.7:50000' });

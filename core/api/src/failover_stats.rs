@@ -32,4 +32,7 @@ pub struct CandidateLag {
     /// Why applications should not read from it, whatever its lag. A stopped applier is one reason.
     #[serde(default)]
     pub problem: Option<String>,
+    /// Its server ID, which identifies its connection among the replicas. Null if it is unknown.
+    #[serde(default)]
+    pub server_id: Option<u32>,
 }

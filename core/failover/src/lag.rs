@@ -92,6 +92,7 @@ impl LagMonitor {
                 replicating: false,
                 lag_ms: None,
                 problem: Some(INCOMPLETE.to_owned()),
+                server_id: None,
             });
         candidates(topology)
             .map(|(server, watch)| CandidateLag {
@@ -100,6 +101,7 @@ impl LagMonitor {
                     && stop_reason(topology, server, watch).is_none(),
                 lag_ms: self.lag_ms(topology, watch),
                 problem: read_problem(topology, server, watch),
+                server_id: watch.seen.as_ref().and_then(|seen| seen.server_id()),
             })
             .chain(unrelated)
             .collect()

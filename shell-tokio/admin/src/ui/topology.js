@@ -39,7 +39,7 @@ export class Topology {
     const connected = cluster.replicasOf(status).filter(({ client }) => client.includes('@'));
     const all = [...connected, ...status.disconnected_replicas];
     const servers = [source, ...candidates];
-    const own = servers.map((server) => connectionOf(server, servers, all));
+    const own = servers.map((server) => connectionOf(server, servers, all, status));
     const others = connected.filter((one) => !own.includes(one));
     const replicas = [
       ...status.disconnected_replicas.filter((one) => !own.includes(one)).map(disconnectedCard),
@@ -87,14 +87,17 @@ export class Topology {
 }
 
 /**
- * Finds a server among the replicas: by its `report_host`, or else by an IP address that is only its own.
- * @template {{ name: string | null, client: string, uuid: string | null }} R
+ * Finds a server among the replicas: by its `report_host`, its server ID, or an IP address of its own.
+ * @template {{ name: string | null, client: string, uuid: string | null, server_id: number }} R
  * @param {{ host: string | null, port: number | null }} server
  * @param {{ host: string | null }[]} servers
  * @param {R[]} replicas
+ * @param {Status} status
  */
-function connectionOf(server, servers, replicas) {
-  const named = replicas.find(({ name }) => name === cluster.address(server));
+function connectionOf(server, servers, replicas, status) {
+  const address = cluster.address(server);
+  const id = cluster.appliersOf(status).find((one) => one.server === address)?.server_id;
+  const named = replicas.find(({ name }) => name === address) ?? replicas.find((one) => one.server_id === id);
   const isAlone = servers.filter(({ host }) => host === server.host).length === 1;
   const unnamed = replicas.filter(({ name, uuid, client }) =>
     name === null && uuid !== null && client.replace(/^.*@\[?|]?:\d+$/g, '') === server.host);
