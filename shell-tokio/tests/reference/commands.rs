@@ -112,14 +112,15 @@ pub(crate) fn pages() -> (String, Vec<(&'static str, String)>) {
                 "`{path}` needs a line in examples.txt"
             );
             page += &format!("\n```\n{}\n```\n", examples.join("\n"));
+            let connects = arguments(command).any(|argument| argument.get_long() == Some("admin"));
             let rows: Vec<_> = arguments(command)
-                .filter(|argument| !is_shared(argument))
+                .filter(|argument| !(connects && is_shared(argument)))
                 .map(row)
                 .collect();
             if !rows.is_empty() {
                 page += &table(head, rows);
             }
-            if !arguments(command).any(|argument| is_shared(&argument)) {
+            if !connects {
                 offline.push(format!("`{path}`"));
             }
         }

@@ -149,7 +149,10 @@ fn settings_are_applied_and_restored(version: Version) {
         .replace("# password is set", PASSWORD)
         .replace("# url is set", &sink_keys);
     apply(&operator, &edited, "").expect(1, "--source");
-    apply(&operator, &edited, &format!("--source {}", set.address(1))).expect(0, "Applied");
+    let forgotten = edited.replace("# secret is set", "# headers is set");
+    let source = format!("--source {}", set.address(1));
+    apply(&operator, &forgotten, &source).expect(1, "headers: missing");
+    apply(&operator, &edited, &source).expect(0, "Applied");
     assert_eq!(export(&operator), saved);
     set.servers[1].run(&["INSERT INTO shop.notes VALUES ('recovered')"]);
     wait::until("the sink delivers", || {

@@ -276,6 +276,18 @@ fn problems(file: &SettingsFile, plans: &[StreamPlan]) -> Vec<Mistake> {
             let text = format!("{}: {}", problem.section.path(name), problem.text);
             mistakes.push((line, with_stream_option(&text, name)));
         }
+        // An optional secret, such as a webhook's headers, would otherwise be lost without a word.
+        for change in plan.changes.iter().filter(|one| one.action == Action::Add) {
+            let table = file.streams[name].get(&change.section);
+            for (line, key) in table.iter().flat_map(|table| &table.omitted_secrets) {
+                let text = format!(
+                    "{}: {key}: missing. The file marks it as set, but none is stored. Add {key}_file or \
+                     {key}_env, or delete the comment",
+                    change.section.path(name)
+                );
+                mistakes.push((*line, text));
+            }
+        }
     }
     mistakes
 }

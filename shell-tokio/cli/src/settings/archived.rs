@@ -1,6 +1,6 @@
 //! Implements `kingbus archive settings`, which needs no running node.
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
 use kingbus_api::streams::DEFAULT;
 use kingbus_archive_storage::{Bucket, Manifests};
@@ -46,17 +46,15 @@ impl ArchivedArgs {
             }
             texts.extend(text);
         }
-        if texts.is_empty() {
-            bail!(
-                "The archive has no settings{}. They are archived from cluster version 6 on, for each stream \
-                 that has a source.",
-                if self.as_of.is_some() {
-                    " from that time"
-                } else {
-                    ""
-                }
-            );
-        }
+        ensure!(
+            !texts.is_empty() || self.as_of.is_none(),
+            "The archive has no settings from that time. Give a later one, or leave out --as-of."
+        );
+        ensure!(
+            !texts.is_empty(),
+            "The archive has no settings. They are archived from cluster version 6 on, for each stream that \
+             has a source."
+        );
         super::print(texts)
     }
 

@@ -32,6 +32,8 @@ pub(super) struct Table {
     pub(super) values: Values,
     line: usize,
     key_lines: BTreeMap<String, usize>,
+    /// The secrets that an export has marked as set and that the file does not give, with their lines.
+    pub(super) omitted_secrets: Vec<(usize, &'static str)>,
 }
 
 /// A line, and what is wrong with it.
@@ -209,7 +211,22 @@ impl Reader<'_> {
                 }
             }
         }
+        table.omitted_secrets = self.marked_secrets(kind, line);
         table
+            .omitted_secrets
+            .retain(|(_, name)| !table.values.contains_key(*name));
+        table
+    }
+
+    /// Finds the comments such as `# password is set` under the table header on this line.
+    fn marked_secrets(&self, kind: Kind, header: usize) -> Vec<(usize, &'static str)> {
+        let lines = (1..).zip(self.text.lines().map(str::trim)).skip(header);
+        let lines = lines.take_while(|(_, text)| !text.starts_with('['));
+        let marked = lines.filter_map(|(line, text)| {
+            let name = text.strip_prefix("# ")?.strip_suffix(" is set")?;
+            Some((line, kind.key(name).filter(|key| key.is_secret)?.name))
+        });
+        marked.collect()
     }
 
     fn setting(&self, kind: Kind, name: &str, value: &DeValue<'_>) -> Result<(Key, Value)> {
@@ -324,10 +341,6 @@ fn literal(of_type: Type, value: &DeValue<'_>) -> Result<Value> {
 }
 
 fn known_keys(kind: Kind) -> String {
-    if kind == Kind::Sink {
-        return "A sink has `start`, and the settings of `kingbus sinks add` with _ for -"
-            .to_owned();
-    }
     let keys = kind.keys().into_iter().map(|key| match key.is_secret {
         true => format!("{0}_file, {0}_env", key.name),
         false => key.name.to_owned(),
@@ -368,6 +381,16 @@ mod tests {
         assert_eq!(values(&sink), json!({ "headers": ["A: 1", "B: 2"] }));
         assert_eq!(file.line("a", &server, Some("password")), 2);
         assert_eq!(file.line("a", &sink, Some("start")), 4);
+    }
+
+    #[test]
+    fn secret_that_is_only_marked_as_set_is_noted() {
+        let file = parse(
+            "[streams.a.sinks.s]\n# url is set\nurl = 'http://a'\n# headers is set\n\
+             [streams.a.sinks.t]\n# secret is set\n",
+        );
+        let sink = &file.expect("valid").streams["a"][&Section::named(Kind::Sink, "s")];
+        assert_eq!(sink.omitted_secrets, [(4, "headers")]);
     }
 
     #[test]
