@@ -93,7 +93,8 @@ enum Command {
     },
     /// Run a node
     Serve {
-        /// Configuration file; see kingbus.example.toml [default: ./kingbus.toml or /etc/kingbus/kingbus.toml]
+        /// Configuration file; see kingbus.example.toml [default: ./kingbus.toml or
+        /// /etc/kingbus/kingbus.toml]
         #[arg(long, value_name = "FILE", env = "KINGBUS_CONFIG")]
         config: Option<PathBuf>,
         /// Record the node's inputs for debugging, with FILE-NAME for each named stream. They contain binlog

@@ -9,8 +9,8 @@ use super::table;
 const HEAD: &str = "\
 # Alerts
 
-`kingbus status` lists the active alerts, most severe first, each with its name in brackets. Any node reports the
-alerts of the whole cluster, except for `slow-link`.
+`kingbus status` lists the active alerts, most severe first, each with its name in brackets. Any node
+reports the alerts of the whole cluster, except for `slow-link`.
 
 * **Critical**: act now. Commits, ingest or serving have stopped, or data is at risk.
 * **Warning**: act today. Redundancy or durability is reduced.

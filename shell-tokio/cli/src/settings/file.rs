@@ -127,8 +127,8 @@ impl Reader<'_> {
         for entry @ (key, line, _) in self.entries(("", 1, &root)) {
             if key != "streams" {
                 let text = format!(
-                    "unknown key `{key}`. All settings are under [streams.NAME], as `kingbus settings export` \
-                     shows"
+                    "unknown key `{key}`. All settings are under [streams.NAME], as `kingbus settings \
+                     export` shows"
                 );
                 self.mistakes.push((line, text));
                 continue;

@@ -44,8 +44,8 @@ fn commits(source: &SourceStatus) -> &'static str {
         Commits::Quorum => "protected: they wait until a quorum has them on disk",
         Commits::Asynchronous => "not protected: they do not wait for kingbus",
         Commits::OtherReplicas if source.semi_sync => {
-            "not protected: they wait for either kingbus or another semi-sync replica, whichever acknowledges \
-             first"
+            "not protected: they wait for either kingbus or another semi-sync replica, whichever \
+             acknowledges first"
         }
         Commits::OtherReplicas => {
             "not protected: they wait for other semi-sync replicas, and not for kingbus"
