@@ -1,6 +1,6 @@
 //! Gives every boolean option the form `--flag[=BOOL]`, and also accepts `--flag BOOL`.
 //!
-//! An option whose absence means "keep the stored value" or "true" is declared with [`BooleanArg`]. Any other
+//! An option whose absence means "keep the stored value" or "true" is declared with `BooleanArg`. Any other
 //! is a plain switch, and its value is handled here: clap would count `--flag=false` as present in its rules
 //! for required and conflicting options.
 
