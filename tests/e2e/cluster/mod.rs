@@ -1,5 +1,6 @@
 //! Tests elections, membership and the links between nodes.
 
+mod arm64;
 mod crash;
 mod leader_transfer;
 mod members;

@@ -76,6 +76,12 @@ pub fn released(commit: &str) -> PathBuf {
     path
 }
 
+/// Returns the script with which `ci/arm64-test` runs the arm64 binary under QEMU.
+pub fn arm64() -> PathBuf {
+    let script = env::var_os("KINGBUS_ARM64_BIN");
+    script.expect("run this test with ci/arm64-test").into()
+}
+
 /// Returns the `kingbus-sim` binary that cargo built next to this executable.
 pub fn simulator() -> PathBuf {
     built("kingbus-sim")

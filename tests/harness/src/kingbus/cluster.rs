@@ -1,6 +1,7 @@
 //! Runs a cluster of nodes, finds its leader, and waits for its state.
 
 use std::fs;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use kingbus_binlog::gtid::GtidSet;
@@ -12,7 +13,7 @@ use crate::http::Response;
 use crate::mysqld::REPL;
 use crate::proxy::{Mode, Proxy};
 use crate::scratch::Scratch;
-use crate::{ports, wait};
+use crate::{binaries, ports, wait};
 
 /// A cluster of one or three nodes.
 #[derive(Debug)]
@@ -76,11 +77,17 @@ impl Cluster {
     /// Starts an additional node, which still has to be added to the cluster. Returns its peer
     /// address.
     pub fn join(&mut self, scratch: &Scratch) -> String {
+        self.join_with(scratch, binaries::kingbus())
+    }
+
+    /// Like [`Cluster::join`], with another binary.
+    pub fn join_with(&mut self, scratch: &Scratch, program: PathBuf) -> String {
         let (id, port) = (self.nodes.len() + 1, ports::free());
         let directory = scratch.directory(&format!("node{id}"));
         let mut node = Node::prepare(&directory, id, &[]);
         let address = format!("127.0.0.1:{port}");
         node.add_cluster_section(&self.secret, &address, "join = true");
+        node.program = program;
         node.start();
         self.nodes.push(node);
         address
