@@ -172,6 +172,11 @@ fn a_standalone_node_grows_into_a_cluster_in_place() {
         let address = stage.cluster.join(&stage.scratch);
         stage.cluster.nodes[0].eventually(&["members", "add", id, &address, "--voter"]);
     }
+    let events = stage.cluster.nodes[0].succeeds(&["events"]);
+    assert!(
+        !events.contains("Failed to change the members (promote"),
+        "{events}"
+    );
 
     // The new nodes have all data, and connect to the source with the password given to the first
     // node.

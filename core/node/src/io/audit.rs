@@ -6,6 +6,7 @@ use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::timeline::{EventKind, NewEvent, TimelineEvent};
 use kingbus_base::types::StreamId;
 use kingbus_failover::Request;
+use kingbus_log::members::MemberChange;
 use kingbus_log::state::cdc::{CdcChange, QueryServer, SinkChange, SinkUpdate};
 use kingbus_log::state::consumers::ConsumerChange;
 use kingbus_log::state::delivery::DeliveryChange;
@@ -29,6 +30,7 @@ const TRANSFER: Verb = ("transfer", "Transferred");
 pub struct Action {
     verb: Verb,
     object: String,
+    is_promotion: bool,
 }
 
 impl Action {
@@ -139,7 +141,24 @@ impl Action {
             | AdminInput::RepairCopies { .. }
             | AdminInput::Timeline { .. } => return None,
         };
-        Some(Action { verb, object })
+        let promotes = |change: &MemberChange| matches!(change, MemberChange::Promote(_));
+        let is_promotion = matches!(
+            input,
+            AdminInput::ChangeMembers { changes, .. } if changes.iter().any(promotes)
+        );
+        Some(Action {
+            verb,
+            object,
+            is_promotion,
+        })
+    }
+
+    /// Whether this result is not worth an event. Commands repeat a promotion until the learner has caught
+    /// up, and the leader may promote it first.
+    pub fn is_routine(&self, result: &Result<(), Refusal>) -> bool {
+        use ErrorCode::{AlreadyVoter, InProgress, NotCaughtUp};
+        let code = result.as_ref().err().map(|refusal| refusal.code);
+        self.is_promotion && matches!(code, Some(NotCaughtUp | InProgress | AlreadyVoter))
     }
 
     /// Returns the event for the request's result, which is `None` if no answer was received.
@@ -168,7 +187,12 @@ impl Action {
 pub fn is_stream_deletion(event: &TimelineEvent, name: &str) -> bool {
     let change = RegistryChange::Stream(StreamId::DEFAULT, name.to_owned(), StreamChange::Delete);
     registry_change(&change).is_some_and(|(verb, object)| {
-        Action { verb, object }.event("", Some(&Ok(()))).text == event.text
+        let deletion = Action {
+            verb,
+            object,
+            is_promotion: false,
+        };
+        deletion.event("", Some(&Ok(()))).text == event.text
     })
 }
 

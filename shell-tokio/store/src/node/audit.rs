@@ -56,6 +56,11 @@ impl<'a> PendingAction<'a> {
 
 impl Drop for PendingAction<'_> {
     fn drop(&mut self) {
+        if let Some(result) = &self.result
+            && self.action.is_routine(result)
+        {
+            return;
+        }
         let mut event = self.action.event(&self.actor, self.result.as_ref());
         if let (Some(Ok(())), Ok(Some(remark))) = (&self.result, REMARK.try_with(|remark| *remark))
         {
