@@ -233,3 +233,30 @@ fn unpersisted_role_is_remembered_until_another_server_is_the_source() {
         assert_eq!(after(commands).catalog.is_restoring_role(), id == 1);
     }
 }
+
+#[test]
+fn semi_sync_is_expected_until_the_source_is_removed_or_not_acknowledged() {
+    let set_source = |definition| Command::SetSource {
+        by: 1,
+        number: 1,
+        definition,
+    };
+    let asynchronous = SourceDefinition {
+        semi_sync: false,
+        ..server("db", 1)
+    };
+    for (next, is_expected) in [
+        (Some(server("db", 1)), true),
+        (Some(asynchronous), false),
+        (None, false),
+    ] {
+        let expect = Command::Safeguard {
+            by: 0,
+            number: 0,
+            change: SafeguardChange::ExpectSemiSync,
+        };
+        let commands = [set_source(Some(server("db", 1))), expect, set_source(next)];
+        let safeguards = after(commands).catalog.safeguards;
+        assert_eq!(safeguards.is_semi_sync_expected, is_expected);
+    }
+}

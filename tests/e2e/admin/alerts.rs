@@ -170,13 +170,24 @@ fn semi_sync_that_is_lost_while_no_node_runs_raises_an_alert() {
         cluster.nodes[0].start();
         wait_alerts(&cluster, &[0], &[("source-does-not-wait", None)]);
 
-        Operator::of(&scratch, &cluster.nodes[0], version)
+        let operator = Operator::of(&scratch, &cluster.nodes[0], version);
+        operator
             .run("source enable-semi-sync")
             .expect(0, "Commits on the source wait for kingbus.");
+        operator
+            .run("source pause --dry-run")
+            .expect(0, "This command blocks them");
         wait_alerts(&cluster, &[0], &[]);
         source.run(&["CREATE DATABASE protected_again"]);
         wait::until("the source waits", || {
             (cluster.nodes[0].status()?["source"]["waits"] == true).then_some(())
         });
+
+        operator
+            .run("source disable-semi-sync")
+            .expect(0, "Commits on the source do not wait for kingbus.");
+        operator
+            .run("source pause --dry-run")
+            .expect(0, "This does not block commits");
     }
 }

@@ -17,6 +17,7 @@ use crate::client::local_node;
 use crate::client::node_args::NodeArgs;
 use crate::client::note;
 use crate::option_files::{prompt, secret};
+use crate::status;
 use crate::terminal::confirm::ConfirmArgs;
 use crate::terminal::output::{Incomplete, message};
 
@@ -141,7 +142,8 @@ impl PrepareArgs {
 
 impl SemiSyncArgs {
     pub(crate) fn run(self, is_on: bool) -> Result<()> {
-        let mut world = ProvisionWorld::new(self.login.connections()?, Some(self.node.client()?));
+        let client = self.node.client()?;
+        let mut world = ProvisionWorld::new(self.login.connections()?, Some(client.clone()));
         let outcome = run(&Procedure::SemiSync(is_on), &mut world, &self.confirm);
         if outcome.is_err() && !is_on {
             note(UNBLOCK_BY_HAND);
@@ -149,6 +151,7 @@ impl SemiSyncArgs {
         if !outcome? {
             return Ok(());
         }
+        status::wait_for_semi_sync(&client, is_on);
         message(if is_on {
             "Commits on the source wait for kingbus."
         } else {

@@ -34,6 +34,9 @@ const STREAMING_POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// For about a second, the source can count kingbus's previous connection as another replica.
 const STANDBY_RECHECK_DELAY: Duration = Duration::from_secs(2);
 
+/// The leader probes the source's settings every 5 s, and reports once a second.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(8);
+
 /// Exit codes of `--check`.
 const FOUND: u8 = 1;
 const NO_ANSWER: u8 = 2;
@@ -143,6 +146,18 @@ pub(crate) fn keeps_failing(client: &Client) -> bool {
         sleep(STREAMING_POLL_INTERVAL);
     }
     false
+}
+
+/// Waits until the leader has noticed that semi-sync was enabled or disabled on the source, so that the next
+/// command says correctly whether it blocks commits.
+pub(crate) fn wait_for_semi_sync(client: &Client, is_on: bool) {
+    let until = Instant::now() + PROBE_TIMEOUT;
+    while let Ok(NodeStatus { status, .. }) = fetch_status(client)
+        && leaders_source(&status).semi_sync_enabled == Some(!is_on)
+        && Instant::now() < until
+    {
+        sleep(STREAMING_POLL_INTERVAL);
+    }
 }
 
 /// Waits briefly for a new source to stream, and describes the outcome.
