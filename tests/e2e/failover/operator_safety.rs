@@ -63,10 +63,18 @@ fn broken_settings_are_refused_and_a_switchover_can_be_canceled() {
     set.source(&["set", "--semi-sync=false", "--dry-run"]);
     assert_contains(&set.source(&["show"]), &["semi_sync: true"]);
     write(source);
-    let absent = format!("127.0.0.1:{}", ports::free());
+    let absent_port = ports::free();
+    let absent = format!("127.0.0.1:{absent_port}");
     let (text, succeeded) = with_typo(&["candidates", "add", &absent, "--user", "repl"]);
     assert!(succeeded && text.contains("do not work yet"), "{text}");
-    set.source(&["remove", &absent]);
+    let is_listed = || {
+        let candidates = set.follower().call("GET", "/v1/source/candidates", "");
+        let candidates = candidates.json()["candidates"].to_string();
+        candidates.contains(&format!("\"port\":{absent_port}"))
+    };
+    assert!(is_listed());
+    set.follower().succeeds(&["candidates", "remove", &absent]);
+    assert!(!is_listed());
 
     let mut report = candidate.connect();
     report

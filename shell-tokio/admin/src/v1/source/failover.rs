@@ -9,11 +9,12 @@ use axum::response::Response;
 use kingbus_admin_api::Done;
 use kingbus_admin_api::source::{
     FailoverUpdate, NewCandidate, NewComparison, NewFailover, NewSwitch, leaders_source,
+    source_after,
 };
 use kingbus_api::failover::{CandidateStatus, Check, CheckCode, FailoverStatus};
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::states::SourceState;
-use kingbus_api::status::SourceStatus;
+use kingbus_api::status::{SourceStatus, Status};
 use kingbus_base::invalid::InvalidValue;
 use kingbus_failover::{Request, Switchover};
 use kingbus_log::state::failover_state::{Candidate, FailoverChange, Policy, PolicyUpdate, Server};
@@ -37,6 +38,7 @@ const SWITCH_TIMEOUT: Duration = Duration::from_secs(240);
 
 /// A node receives the leader's health report within this time.
 const REPORT_DELAY_MAX: Duration = Duration::from_secs(3);
+const REPORT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A former source has this long to connect to a node and to apply a transaction.
 const ATTACH_TIMEOUT: Duration = Duration::from_secs(20);
@@ -64,6 +66,9 @@ pub(crate) async fn candidates(port: Port) -> Result<Json<FailoverStatus>, Respo
     }
     // The leader's report may be older than a change that this node has just confirmed.
     let catalog = port.catalog().await?;
+    let status = port
+        .await_report_of(&catalog.failover_state.candidates, status)
+        .await?;
     let policy = catalog.failover_state.policy;
     let mut reported = leaders_source(&status)
         .failover_state
@@ -77,6 +82,15 @@ pub(crate) async fn candidates(port: Port) -> Result<Json<FailoverStatus>, Respo
         promotes: policy.promotes,
         attaches_old_source: policy.attaches,
         ..reported
+    }))
+}
+
+fn reports_candidates(source: &SourceStatus, candidates: &[Candidate]) -> bool {
+    let reported = source.failover_state.iter().flat_map(|now| &now.candidates);
+    let reported = reported.map(|one| (&one.host, one.port, &one.user, one.priority));
+    reported.eq(candidates.iter().map(|one| {
+        let server = &one.definition;
+        (&server.host, server.port, &server.user, one.priority)
     }))
 }
 
@@ -391,6 +405,25 @@ impl Port {
         }
         let text = "The switchover has not finished yet. See `kingbus candidates`.";
         Err(Refusal::new(ErrorCode::Timeout, text))
+    }
+
+    /// Returns the status once the leader's report has these candidates, or is as recent as `status`.
+    async fn await_report_of(
+        &self,
+        candidates: &[Candidate],
+        mut status: Box<Status>,
+    ) -> Result<Box<Status>, Response> {
+        let applied = status.applied;
+        let deadline = Instant::now() + REPORT_DELAY_MAX;
+        while !reports_candidates(leaders_source(&status), candidates)
+            && source_after(&status, applied).is_none()
+            && status.leader.is_some_and(|leader| leader != status.node)
+            && Instant::now() < deadline
+        {
+            sleep(REPORT_POLL_INTERVAL).await;
+            status = self.status().await?;
+        }
+        Ok(status)
     }
 
     /// Waits until the old source replicates. `text` describes the switchover.
