@@ -42,8 +42,7 @@ impl Stage {
             "CREATE TABLE shop.orders (id INT PRIMARY KEY AUTO_INCREMENT, item VARCHAR(20))",
             "INSERT INTO shop.orders (item) VALUES ('tea'), ('milk')",
         ]);
-        let mut operator = Operator::of(&scratch, &cluster.nodes[0], version);
-        operator.export("KINGBUS_RESTORE_PASSWORD", "");
+        let operator = Operator::of(&scratch, &cluster.nodes[0], version);
         let stage = Stage {
             cluster,
             source,

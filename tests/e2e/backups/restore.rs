@@ -114,16 +114,16 @@ fn slow_archive_alone_restores_the_server() {
     let mut cluster = Cluster::prepare(&new, 1, false);
     cluster.nodes[0].archive(&archive_section(&scratch));
     let mut operator = Operator::of(&new, &cluster.nodes[0], Version::V8_4);
-    operator.export("KINGBUS_RESTORE_PASSWORD", "");
     operator.run("backup").expect(0, "usable");
     operator.run("import --archive").expect(0, "");
     cluster.start_all();
     cluster.wait_serving();
+    let restore = format!("restore {} --from-backup --through latest", host(&server));
+    operator.export("KINGBUS_MYSQL_PASSWORD", "of another server");
+    operator.run(&restore).expect(1, "Access denied");
+    operator.export("KINGBUS_RESTORE_PASSWORD", "");
     operator
-        .run(&format!(
-            "restore {} --from-backup --through latest",
-            host(&server)
-        ))
+        .run(&restore)
         .expect(0, "1 table(s) have the columns");
     assert_eq!((orders(&server), server.executed()), expected);
 }

@@ -23,7 +23,7 @@ mysql --host=127.0.0.1 --port=3336 --user=root < backup.sql
 mysql --host=127.0.0.1 --port=3326 --user=root shop -e "INSERT INTO orders (item) VALUES ('milk'); DROP \
     TABLE orders"
 until kingbus find --text 'DROP TABLE orders;'; do sleep 1; done
-export KINGBUS_RESTORE_PASSWORD=
+export KINGBUS_MYSQL_PASSWORD=
 "#;
 
 const RESULT: &str = r#"

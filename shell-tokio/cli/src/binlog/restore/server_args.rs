@@ -36,7 +36,7 @@ pub(super) struct ServerArgs {
     /// An account on it that can manage replication
     #[arg(long, default_value = "root")]
     user: String,
-    /// File with that account's password [default: KINGBUS_RESTORE_PASSWORD, or a prompt]
+    /// File with that account's password [default: KINGBUS_MYSQL_PASSWORD, or a prompt]
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
     #[command(flatten)]
@@ -50,12 +50,9 @@ impl ServerArgs {
             .as_deref()
             .expect("it is required without --data-dir");
         let address = server_at(host, self.port)?;
-        let given = secret(
-            self.password_file.as_ref(),
-            "--password-file",
-            "KINGBUS_RESTORE_PASSWORD",
-        )?;
-        let password = match given {
+        let file = self.password_file.as_ref();
+        let given = secret(file, "--password-file", "KINGBUS_RESTORE_PASSWORD")?;
+        let password = match given.or(secret(None, "", "KINGBUS_MYSQL_PASSWORD")?) {
             Some(password) => password,
             None => {
                 prompt(&format!("Password of {} on {host}", self.user))?.unwrap_or(Secret::new(""))
