@@ -231,7 +231,7 @@ fn slow_other_tool_supplies_a_stream_and_its_gtids() {
     let restore = format!("restore {} --through latest", host(&server));
     let advice = operator
         .run(&format!("{restore} --from-backup"))
-        .expect(1, "backup fetch")
+        .expect(1, "backups fetch")
         .errors;
 
     operator

@@ -1,7 +1,7 @@
 //! Tests backups with mariadb-backup.
 
 use kingbus_harness::check::{follow, wait_same_executed};
-use kingbus_harness::mysqld::{Server, Version};
+use kingbus_harness::mysqld::{REPL, Server, Version};
 use kingbus_harness::wait;
 
 use super::{Stage, host, orders};
@@ -15,13 +15,12 @@ fn slow_physical_backup_of_a_promoted_source_is_rolled_forward_from_its_own_posi
         stage.write(&["CREATE TABLE shop.log (n INT)"]);
         wait_same_executed(&stage.source, &promoted);
         promoted.run(&["STOP SLAVE", "RESET SLAVE ALL"]);
-        wait::until("the node has lost its replica", || {
-            stage.node().status()?["replicas"]
-                .as_array()?
-                .is_empty()
-                .then_some(())
+        // It is refused as a replica of kingbus until the next health report.
+        let port = promoted.port().to_string();
+        wait::until("the promoted server is the source", || {
+            let set = ["source", "set", "--port", &port];
+            stage.node().command(&set, Some(REPL)).1.then_some(())
         });
-        stage.cluster.follow(promoted.port(), "earliest");
         stage.source = promoted;
         stage.write(&["INSERT INTO shop.log VALUES (1)"]);
         let name = stage.back_up("--method mariadb-backup");
