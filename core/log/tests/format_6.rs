@@ -82,7 +82,7 @@ fn concurrent_policy_updates_keep_each_other_and_never_enable_failover() {
     assert!(state.policy.promotes);
 }
 
-fn state() -> Applied {
+pub(crate) fn state() -> Applied {
     let raise = |applied: &mut Applied| {
         let server = Server {
             host: "a".to_owned(),

@@ -8,5 +8,6 @@ mod recovery;
 mod reindexing;
 mod released_format_4;
 mod released_format_5;
+mod released_format_6;
 mod released_formats;
 mod repair;

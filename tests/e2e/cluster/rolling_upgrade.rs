@@ -69,6 +69,11 @@ fn from_f333d727() {
     upgrade_under_load("f333d727", 5);
 }
 
+#[test]
+fn from_00668104() {
+    upgrade_under_load("00668104", 6);
+}
+
 /// Upgrades a cluster from the release of this commit, whose highest cluster version is `version`.
 fn upgrade_under_load(commit: &str, version: u64) {
     let old = binaries::released(commit);

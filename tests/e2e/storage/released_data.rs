@@ -176,6 +176,55 @@ fn data_of_f333d727_opens_with_its_masked_and_exactly_once_sinks() {
     );
 }
 
+#[test]
+fn data_of_00668104_opens_with_its_candidates_and_earlier_stale_reasons() {
+    let identity = ("21a5098c-707e-8c1c-874d-61225ca6d119", 1_214_857_827);
+    open_archived(
+        "00668104",
+        identity,
+        "secret of the released cluster",
+        |node| {
+            node.wait_streams();
+            node.wait_stream_executed("shard7", "769b84a1-081f-11f2-8385-02fc00000001:1-3");
+            assert_eq!(node.cluster_version(), Some(6));
+            node.wait_output(&["candidates"], "Differs from the source in g.people");
+            node.wait_output(&["candidates"], "Is in maintenance");
+            let status = node.status().expect("a status");
+            let reasons = &status["sinks"][0]["tables"][0]["reasons"];
+            assert_eq!(*reasons, json!(["key-changed", "truncated"]), "{status}");
+        },
+    );
+}
+
+#[test]
+fn archive_of_00668104_restores_both_streams_and_has_their_settings_and_a_backup() {
+    let (release, scratch) = unpack("00668104");
+    let mut cluster = import_archive(&scratch);
+    let node = &cluster.nodes[0];
+    let config = node.config();
+    let read = |command: &[&str]| node.succeeds(&[command, &["--config", text(&config)]].concat());
+    let settings = read(&["archive", "settings"]);
+    for table in [
+        "[streams.default.sinks.masked]",
+        "[streams.shard7.users.shardreader]",
+    ] {
+        assert!(settings.contains(table), "{settings}");
+    }
+    let dump = read(&[
+        "backups",
+        "fetch",
+        "backup-20270104-091610-5077",
+        "--output",
+        "-",
+    ]);
+    assert!(dump.contains("(2,'b@example.com')") && dump.contains("-- Dump completed"));
+    start_twice(&mut cluster, &release, |node, directory| {
+        binlog::fetch(node.port(), "binlog.000001", directory);
+        node.wait_streams();
+        node.wait_stream_executed("shard7", "769b84a1-081f-11f2-8385-02fc00000001:1-3");
+    });
+}
+
 /// Returns a stopped node that has imported a release's archive.
 fn import_archive(scratch: &Scratch) -> Cluster {
     let mut cluster = Cluster::prepare(scratch, 1, false);
