@@ -94,7 +94,8 @@ impl Undo {
         let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
         transcript.push(format!("$ mysql --force {option}\n{text}"));
         Output {
-            text,
+            // MariaDB's client repeats a failed statement, which has the text of all its possible errors.
+            text: text.split("--------------\n").step_by(2).collect(),
             is_success,
             is_from_script: true,
         }
