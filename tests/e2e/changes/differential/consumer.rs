@@ -289,7 +289,8 @@ pub(crate) fn take(rows: &mut Vec<Row>, image: &Row) -> Result<Row, String> {
         image.iter().find_map(|(name, cell)| {
             let other = row.get(name)?;
             let (one, other) = comparable(cell, other)?;
-            (one != other).then(|| format!("{name} is {one}, not {other}"))
+            let is_same = one == other || row[name].number.is_some() && is_cut_member(one, other);
+            (!is_same).then(|| format!("{name} is {one}, not {other}"))
         })
     };
     let has_same_numbers = |row: &Row| {
@@ -306,6 +307,16 @@ pub(crate) fn take(rows: &mut Vec<Row>, image: &Row) -> Result<Row, String> {
             Vec::from_iter(rows.iter().filter_map(difference)).join("; ")
         )),
     }
+}
+
+/// MySQL prints and logs a member only up to its first invalid byte, so a replica can have this value too.
+fn is_cut_member(streamed: &Value, stored: &Value) -> bool {
+    let (Some(streamed), Some(stored)) = (streamed.as_str(), stored.as_str()) else {
+        return false;
+    };
+    let members = stored.split(',');
+    let valid = members.filter_map(|member| member.split(char::REPLACEMENT_CHARACTER).next());
+    streamed.split(',').eq(valid)
 }
 
 /// Returns two values in the most exact form that both have. Equal members have different numbers.
