@@ -222,11 +222,11 @@ impl Trial {
             "{} of {} harmless statements made a table stale",
             self.needless, self.harmless
         );
+        assert!(self.wrong.is_empty(), "wrong copies: {:?}", self.wrong);
         assert!(
             self.needless * 10 < self.harmless.max(20),
             "too many needless marks"
         );
-        assert!(self.wrong.is_empty(), "wrong copies: {:?}", self.wrong);
         assert!(
             self.live_altered + self.blind_rounds >= live_altered_min,
             "too many tables were stale"
@@ -238,7 +238,7 @@ impl Trial {
         let excused = wait::until("the sink has stored its position", || self.excused());
         for name in &self.altered {
             let (old, new) = (&earlier[name], &self.tables[name]);
-            if old.key == new.key && values(old) == values(new) {
+            if old.key == new.key && values(old) == values(new) && !has_lost_column(old, new) {
                 let reason = excused.get(&TableSet::Table(name.clone()).to_string());
                 self.harmless += 1;
                 if let Some(reason @ ("altered" | "key-changed" | "unknown-ddl")) =
@@ -402,6 +402,12 @@ fn values(table: &Table) -> Vec<String> {
     let mut rows = Vec::from_iter(table.rows.iter().map(text));
     rows.sort();
     rows
+}
+
+/// The binlog does not tell whether a column that is dropped or renamed had only nulls.
+fn has_lost_column(old: &Table, new: &Table) -> bool {
+    let mut rows = old.rows.iter().zip(&new.rows);
+    rows.any(|(old, new)| old.keys().any(|column| !new.contains_key(column)))
 }
 
 fn covers(excused: &Excused, name: &Name) -> bool {
