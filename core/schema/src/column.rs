@@ -136,9 +136,16 @@ impl Column {
         self.column_type = None;
     }
 
+    /// Whether `CONVERT TO` can have left invalid bytes in a member. The server prints it only up to them.
+    pub(crate) fn may_have_invalid_members(&self) -> bool {
+        matches!(self.family, Family::Enum | Family::Set)
+            && self.charset.is_some()
+            && self.char_bytes_max() != Some(1)
+    }
+
     /// Whether `CONVERT TO` can have left an incomplete character at the end of a member. The server does
     /// not print it, although it shifts the later members of a value.
-    pub(crate) fn may_hide_bytes(&self) -> bool {
+    fn may_hide_bytes(&self) -> bool {
         self.family == Family::Set
             && self
                 .charset

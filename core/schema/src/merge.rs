@@ -232,7 +232,7 @@ fn refined(tracked: &Definition, shown: &Definition) -> Definition {
         if !tracked.values.is_empty() {
             column.values.clone_from(&tracked.values);
             column.column_type = column.column_type.take().or(tracked.column_type.clone());
-        } else if tracked.may_hide_bytes() {
+        } else if tracked.may_have_invalid_members() {
             column.forget_members();
         }
     }
@@ -306,11 +306,17 @@ pub(crate) mod tests {
                 "🐢b",
             ),
             ("CONVERT TO CHARSET utf16", "a SET('扣') CHARSET utf16", ""),
+            ("CONVERT TO CHARSET utf8", "a SET('caf') CHARSET utf8", ""),
+            (
+                "CONVERT TO CHARSET koi8r",
+                "a SET('cafИ') CHARSET koi8r",
+                "cafИ",
+            ),
             ("MODIFY a INT", "a SET('', '扣') CHARSET utf16", ""),
             ("MODIFY a INT", "a SET('扣') CHARSET utf16", "扣"),
             ("MODIFY a INT", "a SET('', 'b') CHARSET gb18030", ""),
         ] {
-            let mut history = tracked(&[("t", "a SET('bcd') CHARSET latin1")]);
+            let mut history = tracked(&[("t", "a SET('café') CHARSET latin1")]);
             ddl(&mut history, 11, &format!("ALTER TABLE t {clause}"));
             read(&mut history, 12, &[("t", shown)]);
             let definition = history.at(&name("t"), 13).0.expect("it is known");

@@ -33,6 +33,16 @@ pub(crate) struct Rates {
     pub strings: Rate,
 }
 
+/// What a consumer remembers between the steps of a seed.
+#[derive(Default)]
+pub(crate) struct Memory {
+    /// The tables whose latest DDL line had their columns.
+    defined: BTreeSet<Name>,
+    /// Whether `CREATE TABLE ... SELECT *` has run. MySQL logs its members only up to their first
+    /// invalid byte, so a replica has the shortened ones too.
+    pub may_have_cut_members: bool,
+}
+
 /// A consumer during one step of the workload.
 struct Consumer<'a> {
     /// `None` for a table that the stream has told the consumer to copy again.
@@ -40,19 +50,18 @@ struct Consumer<'a> {
     before: &'a Tables,
     after: &'a Tables,
     rates: &'a mut Rates,
-    defined: &'a mut BTreeSet<Name>,
+    memory: &'a mut Memory,
     /// Whether the step is an ALTER TABLE, which can convert rows as well as rename the table.
     is_alter_table: bool,
 }
 
-/// Checks that these lines turn the tables `before` into the tables `after`. `defined` keeps the tables
-/// whose latest DDL line had their columns.
+/// Checks that these lines turn the tables `before` into the tables `after`.
 pub(crate) fn check(
     before: &Tables,
     lines: &[Value],
     after: &Tables,
     rates: &mut Rates,
-    defined: &mut BTreeSet<Name>,
+    memory: &mut Memory,
 ) -> Result<(), String> {
     let rows = before
         .iter()
@@ -65,7 +74,7 @@ pub(crate) fn check(
         before,
         after,
         rates,
-        defined,
+        memory,
         is_alter_table,
     };
     for transaction in lines.chunk_by(|one, other| one["scn"] == other["scn"]) {
@@ -87,12 +96,13 @@ pub(crate) fn check(
         Vec::from_iter(consumer.rows.keys()),
         Vec::from_iter(after.keys()),
     )?;
+    let may_be_cut = consumer.memory.may_have_cut_members;
     for (name, rows) in consumer.rows {
         let mut expected = after[&name].rows.clone();
         let Some(rows) = rows else { continue };
         same("row count", rows.len(), expected.len())?;
         rows.iter()
-            .try_for_each(|row| take(&mut expected, row).map(drop))?;
+            .try_for_each(|row| take(&mut expected, row, may_be_cut).map(drop))?;
     }
     Ok(())
 }
@@ -149,7 +159,7 @@ impl Consumer<'_> {
         };
         let table = self.after.get(&name).ok_or("no such table")?;
         self.rows.insert(name.clone(), rows);
-        self.defined.remove(&name);
+        self.memory.defined.remove(&name);
         let has_definition = matches!(
             text(&line["kind"]),
             "create" | "replace" | "alter" | "rename"
@@ -157,7 +167,7 @@ impl Consumer<'_> {
         if !has_definition || self.rates.tables.count(line["columns"].is_null()) {
             return Ok(());
         }
-        self.defined.insert(name);
+        self.memory.defined.insert(name);
         let columns = items(&line["columns"]);
         same(
             "columns",
@@ -227,7 +237,7 @@ impl Consumer<'_> {
         let is_raw_vector = |column: &Column| {
             column.class == Class::Vector && line["base64"][&column.name].is_string()
         };
-        if self.defined.contains(&name) && table.columns.iter().any(is_raw_vector) {
+        if self.memory.defined.contains(&name) && table.columns.iter().any(is_raw_vector) {
             return Err("a VECTOR of a known table is base64".to_owned());
         }
 
@@ -242,7 +252,7 @@ impl Consumer<'_> {
         let mut row = if line["op"] == "insert" {
             Row::new()
         } else {
-            take(rows, &before)?
+            take(rows, &before, self.memory.may_have_cut_members)?
         };
         row.extend(after);
         for (column, changes) in fields(&line["changed"]) {
@@ -284,13 +294,13 @@ impl Consumer<'_> {
 }
 
 /// Removes a row that agrees with the image in all that both have, and if possible in its members' numbers.
-pub(crate) fn take(rows: &mut Vec<Row>, image: &Row) -> Result<Row, String> {
+pub(crate) fn take(rows: &mut Vec<Row>, image: &Row, may_be_cut: bool) -> Result<Row, String> {
     let difference = |row: &Row| {
         image.iter().find_map(|(name, cell)| {
             let other = row.get(name)?;
             let (one, other) = comparable(cell, other)?;
-            let is_same = one == other || row[name].number.is_some() && is_cut_member(one, other);
-            (!is_same).then(|| format!("{name} is {one}, not {other}"))
+            let is_cut = may_be_cut && row[name].number.is_some() && is_cut_member(one, other);
+            (one != other && !is_cut).then(|| format!("{name} is {one}, not {other}"))
         })
     };
     let has_same_numbers = |row: &Row| {
@@ -309,7 +319,6 @@ pub(crate) fn take(rows: &mut Vec<Row>, image: &Row) -> Result<Row, String> {
     }
 }
 
-/// MySQL prints and logs a member only up to its first invalid byte, so a replica can have this value too.
 fn is_cut_member(streamed: &Value, stored: &Value) -> bool {
     let (Some(streamed), Some(stored)) = (streamed.as_str(), stored.as_str()) else {
         return false;

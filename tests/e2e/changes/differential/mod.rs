@@ -9,7 +9,6 @@ mod generator;
 mod source;
 mod workload;
 
-use std::collections::BTreeSet;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
@@ -20,7 +19,7 @@ use kingbus_harness::mysqld::{Server, Version};
 use kingbus_harness::scratch::Scratch;
 use serde_json::Value;
 
-use consumer::Rates;
+use consumer::{Memory, Rates};
 use source::Tables;
 use workload::{Checkpoint, SourceCrashed, Workload, last_number};
 
@@ -161,7 +160,7 @@ fn replay(
 ) -> Result<(), String> {
     let (mut before, mut script) = (&Tables::new(), String::new());
     let unknown_tables = rates.tables.unknown;
-    let mut defined = BTreeSet::new();
+    let mut memory = Memory::default();
     for checkpoint in checkpoints {
         script.extend(
             checkpoint
@@ -169,12 +168,16 @@ fn replay(
                 .iter()
                 .map(|statement| format!("\n  {statement:?}")),
         );
+        memory.may_have_cut_members |= checkpoint
+            .statements
+            .iter()
+            .any(|text| copies_columns(text));
         let is_due =
             |line: &&Value| line["gtid"].as_str().map_or(0, last_number) <= checkpoint.transaction;
         let step;
         (step, lines) = lines.split_at(lines.iter().take_while(is_due).count());
         let was_all_known = rates.tables.unknown == unknown_tables;
-        consumer::check(before, step, &checkpoint.tables, rates, &mut defined)
+        consumer::check(before, step, &checkpoint.tables, rates, &mut memory)
             .map_err(|error| error + &script)?;
         if was_all_known && rates.tables.unknown > unknown_tables {
             eprintln!("unknown after {:?}", checkpoint.statements);
@@ -182,6 +185,14 @@ fn replay(
         before = &checkpoint.tables;
     }
     Ok(())
+}
+
+/// Whether it is `CREATE TABLE ... SELECT * FROM`. Comments can stand between the words.
+fn copies_columns(statement: &str) -> bool {
+    let text = statement.to_uppercase();
+    ["CREATE", "SELECT", "FROM"]
+        .iter()
+        .all(|word| text.contains(word))
 }
 
 fn seeds(usual: Range<u64>) -> Range<u64> {

@@ -83,7 +83,7 @@ impl TableCopy {
                     return Some(format!("the source has no column {name}: {record}"));
                 }
             }
-            if let Err(error) = take(&mut expected, &row_of(record, table)) {
+            if let Err(error) = take(&mut expected, &row_of(record, table), false) {
                 return Some(format!("{error}: {record}"));
             }
         }
