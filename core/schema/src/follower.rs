@@ -36,8 +36,8 @@ pub struct SchemaFollower {
     is_outdated: bool,
     /// A table without column names that the stream has stopped at, and its transaction.
     missing: Option<(u64, Name)>,
-    /// Whether only its foreign keys are needed.
-    misses_only_cascades: bool,
+    /// Whether it is only needed to avoid stale marks.
+    is_request_optional: bool,
     /// The tables that have been missing since the schema last changed.
     asked: BTreeSet<Name>,
     /// The table maps that a scan has checked since then, by table ID, and their size.
@@ -60,7 +60,7 @@ impl SchemaFollower {
             replaced_after: history.as_ref().and_then(|history| history.replaced_after),
             is_outdated: false,
             missing: None,
-            misses_only_cascades: false,
+            is_request_optional: false,
             asked: BTreeSet::new(),
             checked: BTreeMap::new(),
             checked_bytes: 0,
@@ -170,7 +170,7 @@ impl SchemaFollower {
         };
         if may_help && self.asked.len() < ASKED_MAX && self.asked.insert(name.clone()) {
             self.missing = Some((number, name.clone()));
-            self.misses_only_cascades = false;
+            self.is_request_optional = false;
         }
     }
 
@@ -180,17 +180,29 @@ impl SchemaFollower {
             Some(history) => history.awaited_for_cascades(parent, number),
             None => Some(parent),
         };
-        if let Some(name) = awaited.cloned()
-            && self.missing.is_none()
-        {
-            self.request(number, &name);
-            self.misses_only_cascades = true;
+        if let Some(name) = awaited.cloned() {
+            self.request_optional(number, &name);
+        }
+    }
+
+    /// Like [`request`](Self::request), for the definition that DDL in transaction `number` alters.
+    pub fn request_altered(&mut self, number: u64, name: &Name) {
+        let before = number.saturating_sub(1);
+        if self.history.is_some() && self.at(name, before).0.is_none() {
+            self.request_optional(before, name);
+        }
+    }
+
+    fn request_optional(&mut self, number: u64, name: &Name) {
+        if self.missing.is_none() {
+            self.request(number, name);
+            self.is_request_optional = true;
         }
     }
 
     /// Whether the stream can continue without the requested table, at the cost of stale marks.
-    pub fn misses_only_cascades(&self) -> bool {
-        self.misses_only_cascades
+    pub fn is_request_optional(&self) -> bool {
+        self.is_request_optional
     }
 
     /// Whether the requested table still has to be read from the source, given the node's history.

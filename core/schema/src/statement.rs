@@ -67,7 +67,7 @@ pub enum Author {
 }
 
 impl Statement<'_> {
-    pub(crate) fn to_static(&self) -> Statement<'static> {
+    pub fn to_static(&self) -> Statement<'static> {
         Statement {
             database: self.database.to_string().into(),
             text: self.text.to_string().into(),

@@ -9,7 +9,7 @@ use kingbus_binlog::event::{
 use kingbus_binlog::scn::Scn;
 use kingbus_rows::image::table_id;
 use kingbus_rows::table_map::{self, Table};
-use kingbus_schema::{SchemaFollower, TableMap};
+use kingbus_schema::{SchemaFollower, Statement, TableMap};
 
 use super::memory::{EVENT_EXPANSION, Memory, SMALL_EVENT_BYTES};
 use super::rows::{PendingRows, is_rows};
@@ -46,6 +46,8 @@ pub(super) enum Purpose {
 #[derive(Debug)]
 pub(super) enum Pending {
     Rows(PendingRows),
+    /// DDL that waits for the definition that it alters.
+    Alter(Statement<'static>),
     /// Its lines describe the resulting tables, so they wait for the schema history.
     Ddl(ddl::PendingDdl),
     /// The body of a table map that waits for its column names.
@@ -147,6 +149,7 @@ impl Decoder {
                 .table_map(&body)
                 .or_else(|error| self.report(&error.to_string(), out))?,
             Some(Pending::Compressed(event)) => self.compressed(&event, out)?,
+            Some(Pending::Alter(statement)) => self.define(statement, out),
             Some(Pending::Ddl(mut ddl)) => {
                 match ddl.put_next(&mut self.lines, &self.tables.scope, &self.schema, out) {
                     true => self.pending = Some(Pending::Ddl(ddl)),

@@ -275,14 +275,14 @@ impl Changes {
         self.decoder.schema.awaits_definition(history)
     }
 
-    /// Says whether that definition is worth waiting for. Foreign keys alone are not, once a read has failed.
+    /// Says whether that definition is worth waiting for. An optional one is not, once a read has failed.
     pub fn read_outlook(&self, status: &Status, has_history: bool) -> ReadOutlook {
         let has_failed = status
             .schema
             .as_ref()
             .is_some_and(|schema| schema.report.error.is_some());
         match ReadOutlook::of(status, has_history) {
-            ReadOutlook::Pending if has_failed && self.decoder.schema.misses_only_cascades() => {
+            ReadOutlook::Pending if has_failed && self.decoder.schema.is_request_optional() => {
                 ReadOutlook::Impossible
             }
             outlook => outlook,

@@ -127,7 +127,7 @@ impl Decoder {
         service_tables::only_target(statement).is_some_and(|name| !self.tables.scope.wants(&name))
     }
 
-    fn define(&mut self, statement: Statement<'_>, out: &mut Vec<u8>) {
+    pub(super) fn define(&mut self, statement: Statement<'_>, out: &mut Vec<u8>) {
         // The rows of `CREATE TABLE .. SELECT` follow the statement.
         self.is_block |= statement.text.trim_end().ends_with("START TRANSACTION");
         let number = self.scn().number();
@@ -142,6 +142,17 @@ impl Decoder {
         let mut ddl = Ddl::parse(&tokens, &statement.database);
         if self.folds_case {
             ddl.fold_case();
+        }
+        // Without the table's definition, most DDL would make a sink's copy stale.
+        if let Ddl::Alter { table, .. } | Ddl::Index { table, .. } = &ddl
+            && self.lines.recorder.is_some()
+            && self.tables.scope.wants(table)
+        {
+            self.schema.request_altered(number, table);
+            if self.schema.has_deferred() {
+                self.pending = Some(Pending::Alter(statement.to_static()));
+                return;
+            }
         }
         self.report_ddl(&ddl, &statement);
         if ddl.affects_schema(statement.flavor) {

@@ -14,15 +14,27 @@ fn stale(transaction: Vec<Event>, source_logs_cascades: bool) -> String {
         ),
         transaction,
     ]);
-    let mut options = StreamOptions {
+    let mut options = sink_options(&store);
+    options.source.logs_cascades = source_logs_cascades;
+    marks(&store, 0, options)
+}
+
+fn sink_options(store: &Store) -> StreamOptions {
+    StreamOptions {
         history: store.history(),
         snapshot: Some(Default::default()),
         events: Some(Encoding::Line),
         ..tables("other.*")
-    };
-    options.source.logs_cascades = source_logs_cascades;
+    }
+}
+
+fn marks(store: &Store, after: usize, options: StreamOptions) -> String {
     let mut changes = Changes::new(options);
-    let dump = [make_scn_event(0), store.transactions.concat()].concat();
+    let dump = [
+        make_scn_event(after as u64),
+        store.transactions[after..].concat(),
+    ]
+    .concat();
     let mut rest = &dump[..];
     let mut marks = Vec::new();
     while !rest.is_empty() || changes.has_more() {
@@ -51,6 +63,18 @@ fn change_parent(event_kind: u8, flags: u8, images: &[u8]) -> Vec<Event> {
 fn statement_cascades_into_a_database_that_it_does_not_list() {
     let body = b"\0\0\0\0\0\0\0\0\x01\0\0\x04\0\x0c\x01d\0d\0DELETE FROM p".to_vec();
     assert_eq!(stale(vec![(kind::QUERY, body)], true), "other.c cascade");
+}
+
+#[test]
+fn alter_waits_for_a_definition_that_the_stream_does_not_have() {
+    let unread = Store::new(&[query("FLUSH TABLES")]);
+    for (first, expected) in [
+        ("CREATE TABLE other.t (id INT KEY, v INT)", ""),
+        ("FLUSH TABLES", "other.t key-changed"),
+    ] {
+        let store = Store::new(&[query(first), query("ALTER TABLE other.t MODIFY v BIGINT")]);
+        assert_eq!(marks(&store, 1, sink_options(&unread)), expected);
+    }
 }
 
 #[test]
