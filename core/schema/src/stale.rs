@@ -159,7 +159,9 @@ impl Ddl<'_> {
             return Some(StaleReason::KeyChanged);
         };
         let Some(before) = before.filter(|known| !known.is_partial) else {
-            return reason_without_definition(&alteration, &|column| altered.is_visible(column));
+            return reason_without_definition(&alteration, statement, &|column| {
+                altered.is_visible(column)
+            });
         };
         match before.alter(&alteration, &scope(statement, altered.table)) {
             Some(after) => altered.compare(before, &after, &alteration, statement),
@@ -223,6 +225,7 @@ fn rename_reason(effect: &TableEffect, was_absent: impl Fn(&Name) -> bool) -> Op
 /// Any existing column or index may belong to the key.
 fn reason_without_definition(
     alteration: &Alteration<'_>,
+    statement: &Statement<'_>,
     is_visible: &dyn Fn(&str) -> bool,
 ) -> Option<StaleReason> {
     let keeps_key = alteration.columns.iter().all(|clause| clause.old.is_none())
@@ -234,7 +237,7 @@ fn reason_without_definition(
         && alteration.renamed_columns.is_empty()
         && alteration.dropped_indexes.is_empty()
         && alteration.dropped_constraints.is_empty()
-        && alteration.converts.is_none()
+        && !alteration.changes_collations(statement)
         && alteration.period.is_none();
     if !keeps_key {
         return Some(StaleReason::KeyChanged);
@@ -257,7 +260,8 @@ impl Altered<'_> {
         // key.
         let mut redefined = alteration.columns.iter().filter_map(|clause| clause.old);
         if before.has_generated
-            && (alteration.converts.is_some() || redefined.any(|column| self.may_be_input(column)))
+            && (alteration.changes_collations(statement)
+                || redefined.any(|column| self.may_be_input(column)))
         {
             return Some(StaleReason::KeyChanged);
         }

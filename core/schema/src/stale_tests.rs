@@ -232,15 +232,18 @@ fn only_ddl_that_is_known_to_be_harmless_makes_nothing_stale() {
 
 #[test]
 fn effect_of_ddl_depends_on_the_server_and_the_session() {
-    let history = tracked(&[("t", "id INT KEY, e ENUM('é') CHARSET utf8mb4, d DOUBLE")]);
+    let history = tracked(&[(
+        "t",
+        "id INT KEY, e ENUM('é') CHARSET utf8mb4, d DOUBLE, g INT AS ('a' = 'A')",
+    )]);
+    let mariadb = || Statement {
+        flavor: Flavor::MariaDb,
+        ..Statement::default()
+    };
     for (clauses, session) in [
-        (
-            "DROP PRIMARY KEY, ADD UNIQUE (id) USING HASH",
-            Statement {
-                flavor: Flavor::MariaDb,
-                ..Statement::default()
-            },
-        ),
+        ("DROP PRIMARY KEY, ADD UNIQUE (id) USING HASH", mariadb()),
+        ("DEFAULT CHARSET binary", mariadb()),
+        ("COLLATE uca1400_as_cs", mariadb()),
         (
             "MODIFY e ENUM('é') CHARSET utf8mb4",
             Statement {

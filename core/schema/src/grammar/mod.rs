@@ -40,6 +40,8 @@ pub(crate) struct Alteration<'a> {
     /// Each is a unique key, a foreign key or a check.
     pub(crate) dropped_constraints: Vec<&'a str>,
     pub(crate) charset: Option<CharsetOption>,
+    /// It sets the table's character set or collation. Not every collation names a `charset`.
+    sets_collation: bool,
     /// The character set of CONVERT TO.
     pub(crate) converts: Option<CharsetOption>,
     pub(crate) engine: Option<&'a str>,
@@ -124,6 +126,12 @@ impl<'a> Alteration<'a> {
         changed
             .chain(self.renamed_columns.iter().copied())
             .filter(|(old, new)| !is_same_name(old, new))
+    }
+
+    /// Whether the strings in a generated column's expression can get another collation. On MariaDB,
+    /// its literals have that of the table.
+    pub(crate) fn changes_collations(&self, statement: &Statement<'_>) -> bool {
+        self.converts.is_some() || self.sets_collation && statement.flavor.is_mariadb()
     }
 
     /// Applies the renames to a list of column names in lower case.

@@ -46,7 +46,9 @@ impl<'a> Alteration<'a> {
             self.is_versioned = true;
         } else if !at.take("START TRANSACTION") && !engine_option(at) {
             at.take("DEFAULT");
-            return charset(at, &mut self.charset);
+            let is_charset = charset(at, &mut self.charset)?;
+            self.sets_collation |= is_charset;
+            return Some(is_charset);
         }
         Some(true)
     }
