@@ -25,6 +25,8 @@ pub(crate) struct Table {
 pub(crate) struct Column {
     pub name: String,
     pub column_type: String,
+    /// Empty if its type has none.
+    pub charset: String,
     pub nullable: bool,
     pub is_generated: bool,
     pub class: Class,
@@ -112,19 +114,32 @@ impl Table {
             })
     }
 
+    pub(crate) fn default_charset(&self) -> Option<&str> {
+        let (_, rest) = self.definition.as_ref()?.rsplit_once(" DEFAULT CHARSET=")?;
+        rest.split_whitespace().next()
+    }
+
     fn read_columns(&mut self, sql: &mut Conn, (database, table): &Name) {
         let query = format!(
-            "SELECT column_name, data_type, column_type, is_nullable, column_key, generation_expression \
-             FROM information_schema.columns WHERE table_schema = '{database}' AND table_name = '{table}' \
-             ORDER BY ordinal_position"
+            "SELECT column_name, data_type, column_type, is_nullable, column_key, generation_expression, \
+             character_set_name FROM information_schema.columns \
+             WHERE table_schema = '{database}' AND table_name = '{table}' ORDER BY ordinal_position"
         );
         for row in texts(sql, &query) {
-            let [name, data_type, column_type, nullable, key, expression] =
-                std::array::from_fn(|at| row[at].clone().unwrap_or_default());
+            let [
+                name,
+                data_type,
+                column_type,
+                nullable,
+                key,
+                expression,
+                charset,
+            ] = std::array::from_fn(|at| row[at].clone().unwrap_or_default());
             self.key.extend((key == "PRI").then(|| name.clone()));
             self.columns.push(Column {
                 name,
                 column_type: modern_type(&data_type, column_type),
+                charset,
                 nullable: nullable == "YES",
                 is_generated: !expression.is_empty(),
                 class: Class::of(&data_type),

@@ -14,7 +14,7 @@ use kingbus_harness::{cdc, wait};
 use mysql::prelude::Queryable;
 
 use super::super::consumer::{items, text};
-use super::super::source::{Name, Row, Table, Tables, quote_table, read_tables};
+use super::super::source::{Class, Name, Row, Table, Tables, quote_table, read_tables};
 use super::super::workload::Workload;
 use super::cases::Cases;
 use super::destination::Destination;
@@ -238,7 +238,11 @@ impl Trial {
         let excused = wait::until("the sink has stored its position", || self.excused());
         for name in &self.altered {
             let (old, new) = (&earlier[name], &self.tables[name]);
-            if old.key == new.key && values(old) == values(new) && !has_lost_column(old, new) {
+            if old.key == new.key
+                && values(old) == values(new)
+                && !has_lost_column(old, new)
+                && !is_lossy_conversion(old, new, self.source().version())
+            {
                 let reason = excused.get(&TableSet::Table(name.clone()).to_string());
                 self.harmless += 1;
                 if let Some(reason @ ("altered" | "key-changed" | "unknown-ddl")) =
@@ -408,6 +412,21 @@ fn values(table: &Table) -> Vec<String> {
 fn has_lost_column(old: &Table, new: &Table) -> bool {
     let mut rows = old.rows.iter().zip(&new.rows);
     rows.any(|(old, new)| old.keys().any(|column| !new.contains_key(column)))
+}
+
+/// Whether other rows could have changed, which the binlog does not tell. The server replaces the
+/// characters that a character set does not have, and reformats JSON. MariaDB evaluates a generated
+/// column in its table's character set.
+fn is_lossy_conversion(old: &Table, new: &Table, version: Version) -> bool {
+    let is_reevaluated = version.is_mariadb() && old.default_charset() != new.default_charset();
+    old.columns.iter().any(|old| {
+        let mut same = new.columns.iter().filter(|new| new.name == old.name);
+        same.any(|new| {
+            new.charset != old.charset && new.charset != "utf8mb4"
+                || new.class == Class::Json && old.class != Class::Json
+                || new.is_generated && is_reevaluated
+        })
+    })
 }
 
 fn covers(excused: &Excused, name: &Name) -> bool {
