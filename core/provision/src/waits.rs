@@ -14,6 +14,10 @@ use crate::rebuild::{clone, dump, safety};
 use crate::session::on;
 use crate::world::World;
 
+/// How a replica reports a failed TLS handshake. MySQL 5.7 has only the number of its client library's
+/// error, and later versions have only the text.
+const TLS_ERRORS: [&str; 3] = ["error 2026:", "SSL connection error", "TLS/SSL error"];
+
 pub(crate) const POLL_MS: u64 = 250;
 
 /// A channel has this long to connect. It may try every node.
@@ -138,8 +142,7 @@ fn connected(
         }
     }
     let error = error.trim_end_matches('.').to_owned();
-    // The server reports its client library's error only as text.
-    if error.contains("SSL connection error") || error.contains("TLS/SSL error") {
+    if TLS_ERRORS.iter().any(|text| error.contains(text)) {
         return Err(Problem::Certificate(error).of(server));
     }
     Err(Problem::Receiver(error).of(server))
