@@ -76,7 +76,7 @@ fn difference_is_named_and_raises_an_alert_until_it_is_gone() {
 
     source.run(&["CREATE TABLE shop.locking (a INT) ENGINE = MyISAM"]);
     compare("").expect(3, "shop.locking: not checked");
-    replica.run(&["STOP REPLICA SQL_THREAD"]);
+    replica.run_translated(&["STOP REPLICA SQL_THREAD"]);
     source.run(&["DROP TABLE shop.locking"]);
     compare("--timeout 1s").expect(3, "has applied nothing");
 }

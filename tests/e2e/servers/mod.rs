@@ -35,7 +35,11 @@ fn pair(name: &str, version: Version) -> (ReplicaSet, Operator) {
         "INSERT INTO shop.items VALUES (1, 'tea', 5), (2, 'milk', 7), (3, 'rice', 9)",
     ]);
     wait_same_executed(&set.servers[0], &set.servers[1]);
-    let operator = Operator::of(&set.scratch, &set.cluster.nodes[0], version);
+    let operator = Operator::of(
+        &set.scratch,
+        &set.cluster.nodes[0],
+        set.servers[0].version(),
+    );
     (set, operator)
 }
 

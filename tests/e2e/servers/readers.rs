@@ -21,12 +21,12 @@ fn haproxy_sends_reads_to_a_candidate_only_while_it_keeps_up() {
     };
     haproxy.read_from(replica);
 
-    replica.run(&["STOP REPLICA SQL_THREAD"]);
+    replica.run_translated(&["STOP REPLICA SQL_THREAD"]);
     haproxy.read_from(source);
     answers("", "not in service");
     node.wait_output(&["status"], "applier is stopped");
 
-    replica.run(&[
+    replica.run_translated(&[
         "CHANGE REPLICATION SOURCE TO SOURCE_DELAY = 600",
         "START REPLICA",
     ]);

@@ -13,10 +13,7 @@ use kingbus_harness::process::Process;
 use kingbus_harness::{http, kafka, ports, wait};
 use serde_json::Value;
 
-use super::{wait_delivered, words};
-
-/// MySQL 9.6 and later log cascades by default.
-const UNLOGGED_CASCADES: &str = "--loose-innodb-native-foreign-keys=ON";
+use super::{UNLOGGED_CASCADES, wait_delivered, words};
 
 const GUIDE: &str = include_str!("../../../docs/guides/copies.md");
 

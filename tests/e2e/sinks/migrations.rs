@@ -75,9 +75,9 @@ const EVERYDAY: [&str; 28] = [
     "MODIFY at DATETIME(3)",
 ];
 
-fn start(name: &str, version: Version) -> Stage {
-    let stage = Stage::start(name, 1, Versions::all(version), &[]);
-    if version.is_mariadb() {
+fn start(name: &str, versions: Versions) -> Stage {
+    let stage = Stage::start(name, 1, versions, &[]);
+    if versions.source().is_mariadb() {
         stage.run(&["GRANT SLAVE MONITOR ON *.* TO reader"]);
     }
     stage.run(&["CREATE DATABASE d"]);
@@ -105,7 +105,8 @@ fn slow_no_migration_reveals_a_hidden_value_on_any_server() {
 
 fn migrate_at_random(version: Version, seed: u64, has_kafka: bool) {
     eprintln!("seed {seed}");
-    let (stage, mut rng) = (start("hidden", version), StdRng::seed_from_u64(seed));
+    let versions = Versions::all(version).source_min(Version::V8_0);
+    let (stage, mut rng) = (start("hidden", versions), StdRng::seed_from_u64(seed));
     run_script(
         &stage,
         "CREATE TABLE users (id INT PRIMARY KEY, email VARCHAR(40), login TEXT AS (LOWER(email))); \
@@ -234,7 +235,7 @@ fn slow_everyday_migrations_make_only_changed_tables_stale_on_mariadb() {
 }
 
 fn check_marks(version: Version) {
-    let stage = start("everyday", version);
+    let stage = start("everyday", Versions::all(version));
     let mut scripts = Vec::new();
     for clause in EVERYDAY {
         scripts.push(format!("ALTER TABLE ? {}", clause.trim_start_matches('~')));
@@ -316,7 +317,7 @@ fn check_marks(version: Version) {
 
 #[test]
 fn slow_snapshot_does_not_use_a_key_that_only_the_query_server_has() {
-    let stage = start("other-key", Version::V8_4);
+    let stage = start("other-key", Versions::all(Version::V8_4));
     run_script(
         &stage,
         "CREATE TABLE stock (sku VARCHAR(9) NOT NULL UNIQUE); INSERT INTO stock VALUES ('a')",

@@ -18,6 +18,9 @@ use kingbus_harness::mysqld::Version;
 use kingbus_harness::wait;
 use serde_json::Value;
 
+/// MySQL 9.6 and later log cascades by default.
+const UNLOGGED_CASCADES: &str = "--loose-innodb-native-foreign-keys=ON";
+
 pub(crate) fn words(line: &str) -> Vec<&str> {
     line.split_whitespace().collect()
 }

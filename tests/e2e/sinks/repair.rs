@@ -12,12 +12,12 @@ use serde_json::Value;
 
 use super::avro::create_table_of_all_types;
 use super::brokers::{assert_has, password_option};
-use super::{compacted, remedy, run, wait_delivered, words};
+use super::{UNLOGGED_CASCADES, compacted, remedy, run, wait_delivered, words};
 use crate::changes::types::FLAGS;
 
 /// Each of the 3 users has 10 orders, which a cascade deletes.
 fn shop(name: &str, version: Version) -> Stage {
-    let stage = Stage::start(name, 1, Versions::all(version), &[]);
+    let stage = Stage::start(name, 1, Versions::all(version), &[UNLOGGED_CASCADES]);
     if version.is_mariadb() {
         stage.run(&["GRANT SLAVE MONITOR ON *.* TO reader"]);
     }
@@ -196,7 +196,12 @@ fn slow_starting_over_removes_the_rows_that_a_removed_sink_has_left() {
 
 #[test]
 fn consumer_that_ignores_case_keeps_a_row_whose_key_a_cascade_has_respelled() {
-    let stage = Stage::start("repair-case", 1, Versions::all(Version::V8_0), &[]);
+    let stage = Stage::start(
+        "repair-case",
+        1,
+        Versions::all(Version::V8_0),
+        &[UNLOGGED_CASCADES],
+    );
     stage.run(&[
         "CREATE DATABASE d",
         "CREATE TABLE d.users (name VARCHAR(9) PRIMARY KEY)",
@@ -291,7 +296,7 @@ fn rename_hides_a_value(version: Version) {
     let unaffected = add_sink(&stage, "--exclude-columns *.*.password");
     stage.run(&[
         "DELETE FROM d.users WHERE id = 0",
-        "ALTER TABLE d.orders RENAME COLUMN state TO ssn",
+        "ALTER TABLE d.orders CHANGE state ssn VARCHAR(9)",
     ]);
     for sink in [&excluding, &masking, &unaffected] {
         wait_state(&stage, sink, "stale");
@@ -330,7 +335,7 @@ fn repair_after_a_new_rule_lets_later_repairs_delete() {
     assert_eq!(repair(), [60, 0, 0]);
     stage.run(&["DELETE FROM d.users WHERE id = 0"]);
     assert_eq!(repair(), [60, 10, 10]);
-    stage.run(&["ALTER TABLE d.orders RENAME COLUMN state TO ssn"]);
+    stage.run(&["ALTER TABLE d.orders CHANGE state ssn VARCHAR(9)"]);
     assert_eq!(repair(), [80, 10, 10]);
     stage.run(&["DELETE FROM d.users WHERE id = 1"]);
     assert_eq!(repair(), [80, 20, 20]);
