@@ -105,6 +105,8 @@ pub struct Process {
     pub heard_late_us: u64,
     /// When another node confirmed its leadership, if its clock has not ticked since.
     pub confirmed_us: Option<u64>,
+    /// When a leader last told it that it is not a member.
+    pub removed_us: u64,
     /// The term and the tick of its last heartbeat.
     pub heartbeat: Option<(u64, u64)>,
     /// The tick at which it last refused a pre-vote.

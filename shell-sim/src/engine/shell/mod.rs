@@ -13,7 +13,7 @@ mod startup_corruption;
 
 use kingbus_base::types::{Index, ReplicaId, Slice};
 use kingbus_log::{RECORD_HEADER_LEN, RecordHeader, record_start};
-use kingbus_node::io::{AdminEffect, Effect, Input, ReplicaEffect, Serving};
+use kingbus_node::io::{AdminEffect, Effect, Input, PeerInput, ReplicaEffect, Serving};
 
 use super::env::Env;
 use super::messages::refusal;
@@ -84,6 +84,9 @@ fn observe(env: &mut Env<'_>, node: usize, input: &Input) -> Verdict {
     }
     if peers::confirms_leadership(input) {
         process.confirmed_us.get_or_insert(env.now_us);
+    }
+    if matches!(input, Input::Peer(PeerInput::Message(envelope)) if envelope.gone) {
+        process.removed_us = env.now_us;
     }
     if let Input::Admin(request) = input {
         let applied = Index(env.oracles.state.next(node).0 - 1);

@@ -158,9 +158,13 @@ impl NodeView {
         self.known_us = known
             .map(|id| (id, *self.known_us.get(&id).unwrap_or(&env.now_us)))
             .collect();
+        // The node may have been removed and added again between two polls.
+        let removed_us = env.nodes[node_index(NodeId(status.node))]
+            .process
+            .removed_us;
         let silent = self.known_us.iter().filter_map(|(id, known_us)| {
             let since_us = env.nodes[node_index(NodeId(*id))].impaired.silent_us?;
-            Some((*id, since_us.max(*known_us)))
+            Some((*id, since_us.max(*known_us).max(removed_us)))
         });
         an_unreachable_node_is_reported(status, env.now_us, silent)
     }
