@@ -3,7 +3,7 @@
 use kingbus_failover::mysql::{Privilege, printable};
 use kingbus_log::state::failover_state::Server;
 
-use crate::channel::{ChannelSettings, Redirect};
+use crate::channel::{Ca, ChannelSettings, Redirect};
 use crate::error::{Error, Problem};
 use crate::inspection::{CHANNEL, Inspection, gtids};
 use crate::plan::Plan;
@@ -102,6 +102,9 @@ impl Attach {
         };
         if upstreams.is_empty() {
             return Err(Error::NoNodes);
+        }
+        if matches!(self.channel.ca, Ca::Path(_)) && !seen.dialect().has_modern_tls {
+            return Err(target.problem(Problem::OldTls));
         }
         if self.nodes.is_empty() && upstreams.len() < cluster.node_count {
             plan.notes.push(format!(

@@ -189,6 +189,11 @@ pub enum Problem {
     )]
     CaNeeded,
     #[error(
+        "has no TLS 1.2, which the nodes require, so it cannot verify their certificates. Upgrade it, or \
+         give `--replication-ca none` for an unencrypted connection."
+    )]
+    OldTls,
+    #[error(
         "has stopped applying: {0}. If its data differs from the source's, run `kingbus replicas rebuild`."
     )]
     Applier(String),

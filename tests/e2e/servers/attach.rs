@@ -27,12 +27,16 @@ fn replica_moves_only_if_that_gives_it_the_sources_data() {
     assert_eq!(connected_port(replica), Some(source.port()));
 
     let other_ca = source.directory().join("data/ca.pem");
-    operator
-        .run(&format!("{attach} --replication-ca {}", other_ca.display()))
-        .expect(1, "Give --replication-ca");
-    operator
-        .run(&format!("{attach} --replication-ca none"))
-        .expect(0, "not verify");
+    let refused = operator.run(&format!("{attach} --replication-ca {}", other_ca.display()));
+    let unverified = format!("{attach} --replication-ca none");
+    if replica.version() == Version::V5_7 {
+        refused.expect(1, "has no TLS 1.2");
+        assert_eq!(connected_port(replica), Some(source.port()));
+        operator.run(&unverified).expect(0, "will not be encrypted");
+        return;
+    }
+    refused.expect(1, "Give --replication-ca");
+    operator.run(&unverified).expect(0, "not verify");
     let verified = format!(
         "{attach} --replication-ca {}",
         node.data().join("ca.pem").display()
