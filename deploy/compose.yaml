@@ -3,7 +3,7 @@
 name: kingbus
 
 x-node: &node
-  image: kingbus:1.1.0
+  image: kingbus:1.2.0
   depends_on:
     source: {condition: service_healthy}
   restart: unless-stopped

@@ -2,7 +2,7 @@
 # key backup.password to the secret. The image needs both kingbus and the server's mysqldump:
 #
 #   FROM mysql:8.4
-#   COPY --from=kingbus:1.1.0 /usr/bin/kingbus /usr/bin/kingbus
+#   COPY --from=kingbus:1.2.0 /usr/bin/kingbus /usr/bin/kingbus
 apiVersion: batch/v1
 kind: CronJob
 metadata:

@@ -8,5 +8,5 @@ configMapGenerator:
     files: [kingbus.toml]
 images:
   - name: kingbus
-    newTag: 1.1.0
+    newTag: 1.2.0
     # newName: registry.example.com/kingbus
