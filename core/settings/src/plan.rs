@@ -177,12 +177,16 @@ impl<'a> Planner<'a> {
             return None;
         }
         let (step, warning) = sections::removal(self.state, section)?;
+        let mut warnings = Vec::from_iter(warning.map(str::to_owned));
+        if section.kind == Kind::Server && self.leaves_no_candidate() {
+            warnings.push("the stream will have no failover candidate".to_owned());
+        }
         let change = Change {
             section: section.clone(),
             action: Action::Remove,
             keys: Vec::new(),
             is_pruning: true,
-            warnings: Vec::from_iter(warning.map(str::to_owned)),
+            warnings,
         };
         Some((change, vec![step]))
     }
@@ -271,6 +275,14 @@ impl<'a> Planner<'a> {
         let source = self.state.catalog.source.as_ref();
         section.kind == Kind::Server
             && source.is_some_and(|source| source.server().to_string() == section.name)
+    }
+
+    fn leaves_no_candidate(&self) -> bool {
+        let mut servers = self
+            .given
+            .keys()
+            .filter(|section| section.kind == Kind::Server);
+        servers.all(|section| self.is_source(section))
     }
 
     fn is_first_source(&self, section: &Section) -> bool {

@@ -188,6 +188,19 @@ fn omitted_sections_and_keys_are_removed_only_by_pruning() {
 }
 
 #[test]
+fn removal_of_the_last_candidate_has_a_warning() {
+    let other = "[servers.'db3:3306']\nuser = 'kingbus'\npassword = 'p'";
+    for (text, expected) in [("[servers.'db1:3306']", 1), (other, 0)] {
+        let plan = configured().apply(&pruning(text));
+        let warnings = plan.changes.iter().flat_map(|change| &change.warnings);
+        let count = warnings
+            .filter(|text| text.contains("no failover candidate"))
+            .count();
+        assert_eq!(count, expected, "{plan:?}");
+    }
+}
+
+#[test]
 fn omitted_secret_is_kept_and_a_new_one_replaces_it() {
     let mut stream = configured();
     let user = "[users.\"o'b \\\"x\\\"\"]\n";

@@ -194,6 +194,12 @@ fn file_creates_and_changes_streams_on_other_nodes_and_deletes_none() {
          [streams.new]\nquota = '1GB'\n[streams.new.servers.'{address}']\nuser = '{REPL}'\n{PASSWORD}\n"
     );
     apply(&operator, &text, "").expect(1, "line 7: ");
+    apply(
+        &operator,
+        "[streams.new.retention]\nage = '7d'",
+        "--dry-run",
+    )
+    .expect(1, "there is no stream 'new'");
     assert!(node.wait_streams().stream("new").is_none());
     apply(&operator, &text, &format!("--source {address}")).expect(0, "Applied 4 changes");
     source.run(&["CREATE DATABASE shop"]);

@@ -90,7 +90,7 @@ pub(super) fn resolve_retention(edit: &Edit<'_>) -> Result<Resolved, InvalidValu
     let steps = vec![Step::SetRetention(Some(limits))];
     Ok(Resolved::new(describe_limits(limits), steps).warn_if(
         may_purge,
-        "binlog beyond these limits is purged. `kingbus retention set --dry-run` shows which files",
+        "binlog beyond these limits is purged. Give them to `kingbus retention set --dry-run` to see which",
     ))
 }
 

@@ -271,6 +271,7 @@ fn plan(targets: &BTreeMap<String, Target>) -> Result<Vec<StreamPlan>> {
 fn problems(file: &SettingsFile, plans: &[StreamPlan]) -> Vec<Mistake> {
     let mut mistakes = Vec::new();
     for StreamPlan { name, plan } in plans {
+        mistakes.extend(mistyped_stream(file, name, &plan.changes));
         for problem in &plan.problems {
             let line = file.line(name, &problem.section, problem.key.as_deref());
             let text = format!("{}: {}", problem.section.path(name), problem.text);
@@ -290,6 +291,22 @@ fn problems(file: &SettingsFile, plans: &[StreamPlan]) -> Vec<Mistake> {
         }
     }
     mistakes
+}
+
+/// A typo in one table's header would otherwise create a stream.
+fn mistyped_stream(file: &SettingsFile, name: &str, changes: &[Change]) -> Option<Mistake> {
+    let own = Section::of(Kind::Stream);
+    let is_new = changes
+        .iter()
+        .any(|change| change.section == own && change.action == Action::Add);
+    let sections = &file.streams[name];
+    let is_described = !sections[&own].values.is_empty()
+        || sections.keys().any(|section| section.kind == Kind::Server);
+    let text = format!(
+        "there is no stream '{name}'. Check its name. To create it, give it a server, or `copies` in \
+         [streams.{name}]"
+    );
+    (is_new && !is_described).then(|| (file.line(name, &own, None), text))
 }
 
 /// Fails if the cluster still differs from the file, as after another operator's change or a failover.
