@@ -246,8 +246,9 @@ impl Kind {
                 "Commits return before kingbus has stored them, so they can be lost if the source dies.",
                 "Run `kingbus source enable-semi-sync` if semi-sync is off, or `kingbus source set \
                  --semi-sync=false` if that is intended. After a semi-sync timeout, \
-                 MySQL replicates asynchronously until kingbus has caught up. If another tool \
-                 relies on a semi-sync standby for its failover, kingbus must not acknowledge.",
+                 MySQL replicates asynchronously until kingbus has caught up. The alert clears \
+                 with the next commit that waits. If another tool relies on a semi-sync standby for \
+                 its failover, kingbus must not acknowledge.",
             ),
             Kind::NotAMember => (
                 "not-a-member",
