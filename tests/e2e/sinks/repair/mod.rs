@@ -1,5 +1,7 @@
 //! Tests the repair that reads a topic back, and `sinks verify`.
 
+mod hidden_values;
+
 use kingbus_harness::cdc::{Churn, Stage, create_tables};
 use kingbus_harness::kafka::receivers::{avro_converter_rows, flink_rows};
 use kingbus_harness::kafka::registry::{Apicurio, FakeRegistry};
@@ -232,113 +234,6 @@ fn consumer_that_ignores_case_keeps_a_row_whose_key_a_cascade_has_respelled() {
         Vec::from_iter(names),
         ["ann", "bob", "Bob", "bob", "bob", "Bob"]
     );
-}
-
-#[test]
-fn delete_does_not_repeat_a_value_that_has_been_hidden_since() {
-    let stage = shop("repair-hidden", Version::V8_0);
-    let [hiding, other] = [(); 2].map(|()| add_sink(&stage, ""));
-    stage.run(&["DELETE FROM d.users WHERE id = 0"]);
-    for (sink, column) in [(&hiding, "d.orders.state"), (&other, "d.users.name*")] {
-        wait_state(&stage, sink, "stale");
-        run(&stage, &format!("sink set {sink} --mask-columns {column}"));
-        run(&stage, &format!("sink repair {sink}"));
-    }
-    wait_state(&stage, &other, "live");
-    assert_eq!(count_records(&format!("{other}.d.orders")), [30, 10, 10]);
-
-    let topic = format!("{hiding}.d.orders");
-    let shown = stage.node().wait_output(
-        &["sink", "show", &hiding],
-        "now excludes or masks. Delete the topic",
-    );
-    assert_eq!(count_records(&topic), [50, 0, 0]);
-    Broker::shared().delete_topic(&topic);
-    wait_state(&stage, &hiding, "stale because its topic");
-    let (_, advice) = shown.split_once("Delete the topic").expect("it is there");
-    run(&stage, remedy(&advice.replace('\'', "")));
-    wait_state(&stage, &hiding, "live");
-    assert_eq!(count_records(&topic), [20, 0, 0]);
-
-    for (masks, warns) in [
-        ("d.orders.state=x,d.users.name*", false),
-        ("d.users.name*", true),
-    ] {
-        let (text, _) = stage
-            .node()
-            .command(&["sink", "set", &hiding, "--mask-columns", masks], None);
-        assert_eq!(
-            text.contains("no longer has d.orders.state."),
-            warns,
-            "{text}"
-        );
-    }
-}
-
-#[test]
-fn delete_does_not_repeat_a_value_that_a_rename_hides() {
-    rename_hides_a_value(Version::V8_4);
-}
-
-#[test]
-fn slow_delete_does_not_repeat_a_value_that_a_rename_hides_on_mariadb() {
-    rename_hides_a_value(Version::Maria11_8);
-}
-
-fn rename_hides_a_value(version: Version) {
-    let stage = shop("repair-renamed", version);
-    let registry = FakeRegistry::start(&stage.scratch);
-    let excluding = add_sink(&stage, "--exclude-columns *.*.ssn");
-    let masking = add_sink(
-        &stage,
-        &format!("--mask-columns *.*.ssn {}", registry.options()),
-    );
-    let unaffected = add_sink(&stage, "--exclude-columns *.*.password");
-    stage.run(&[
-        "DELETE FROM d.users WHERE id = 0",
-        "ALTER TABLE d.orders CHANGE state ssn VARCHAR(9)",
-    ]);
-    for sink in [&excluding, &masking, &unaffected] {
-        wait_state(&stage, sink, "stale");
-        run(&stage, &format!("sink repair {sink}"));
-    }
-    wait_state(&stage, &unaffected, "live");
-    assert_eq!(
-        count_records(&format!("{unaffected}.d.orders")),
-        [50, 10, 10]
-    );
-    for sink in [&excluding, &masking] {
-        stage
-            .node()
-            .wait_output(&["sink", "show", sink], "now excludes or masks");
-        assert_eq!(count_records(&format!("{sink}.d.orders")), [50, 0, 0]);
-        operator(&stage)
-            .run(&format!("sink verify {sink}"))
-            .expect(1, "leftover (key withheld)");
-    }
-}
-
-#[test]
-fn repair_after_a_new_rule_lets_later_repairs_delete() {
-    let stage = shop("repair-new-rule", Version::V8_0);
-    let sink = add_sink(&stage, "");
-    let repair = || {
-        wait_state(&stage, &sink, "stale");
-        run(&stage, &format!("sink repair {sink}"));
-        wait_state(&stage, &sink, "live");
-        count_records(&format!("{sink}.d.orders"))
-    };
-    run(
-        &stage,
-        &format!("sink set {sink} --exclude-columns *.*.ssn"),
-    );
-    assert_eq!(repair(), [60, 0, 0]);
-    stage.run(&["DELETE FROM d.users WHERE id = 0"]);
-    assert_eq!(repair(), [60, 10, 10]);
-    stage.run(&["ALTER TABLE d.orders CHANGE state ssn VARCHAR(9)"]);
-    assert_eq!(repair(), [80, 10, 10]);
-    stage.run(&["DELETE FROM d.users WHERE id = 1"]);
-    assert_eq!(repair(), [80, 20, 20]);
 }
 
 #[test]
