@@ -131,6 +131,10 @@ impl Column {
         }
     }
 
+    pub(crate) fn has_members(&self) -> bool {
+        matches!(self.family, Family::Enum | Family::Set)
+    }
+
     pub(crate) fn forget_members(&mut self) {
         self.values.clear();
         self.column_type = None;
@@ -138,9 +142,7 @@ impl Column {
 
     /// Whether `CONVERT TO` can have left invalid bytes in a member. The server prints it only up to them.
     pub(crate) fn may_have_invalid_members(&self) -> bool {
-        matches!(self.family, Family::Enum | Family::Set)
-            && self.charset.is_some()
-            && self.char_bytes_max() != Some(1)
+        self.has_members() && self.char_bytes_max() != Some(1)
     }
 
     /// Whether `CONVERT TO` can have left an incomplete character at the end of a member. The server does

@@ -18,6 +18,7 @@ mod charsets;
 mod column;
 mod coverage;
 mod cursor;
+mod cut_members;
 mod cutovers;
 mod ddl;
 mod defaults;

@@ -122,11 +122,15 @@ impl History {
 
     fn merge_table(&mut self, name: &Name, shown: State, scope: &Scope, began: u64) {
         let (key, from) = (self.key(name), self.unchanged_from(name));
-        match (self.now(name), &shown) {
+        let now = self.now(name);
+        let pair = now.known().zip(shown.known());
+        let is_unchanged = pair.is_some_and(|(tracked, shown)| agrees(tracked, shown));
+        let shown = self.without_cut_members(name, shown);
+        match (now, &shown) {
             (State::Absent, _) => self.set(began + 1, name, shown),
             (State::Unknown, _) if self.is_disproved(name, &shown, scope) => {}
             (State::Unknown | State::Presumed(..), _) => self.define_from(from, &key, shown, began),
-            (State::Known(tracked), State::Known(known)) if agrees(&tracked, known) => {
+            (State::Known(tracked), State::Known(known)) if is_unchanged => {
                 // An earlier snapshot may have found a change that is not in the binlog.
                 let (began_at, _) = self.tables[&key].last().expect("it is known");
                 self.replace(
@@ -232,8 +236,6 @@ fn refined(tracked: &Definition, shown: &Definition) -> Definition {
         if !tracked.values.is_empty() {
             column.values.clone_from(&tracked.values);
             column.column_type = column.column_type.take().or(tracked.column_type.clone());
-        } else if tracked.may_have_invalid_members() {
-            column.forget_members();
         }
     }
     refined
