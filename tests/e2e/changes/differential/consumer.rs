@@ -38,9 +38,31 @@ pub(crate) struct Rates {
 pub(crate) struct Memory {
     /// The tables whose latest DDL line had their columns.
     defined: BTreeSet<Name>,
-    /// Whether `CREATE TABLE ... SELECT *` has run. MySQL logs its members only up to their first
-    /// invalid byte, so a replica has the shortened ones too.
-    pub may_have_cut_members: bool,
+    /// The tables that derive from a `CREATE TABLE ... SELECT *`. MySQL logs its members only up to their
+    /// first invalid byte, so a replica has the shortened ones too.
+    may_have_cut_members: BTreeSet<Name>,
+}
+
+impl Memory {
+    /// Notes where the columns of a step's new and renamed tables come from.
+    pub(crate) fn follow(&mut self, statements: &[String], lines: &[Value]) {
+        // Comments can stand between the words.
+        let has_words = |words: &[&str]| {
+            let mut texts = statements.iter().map(|text| text.to_uppercase());
+            texts.any(|text| words.iter().all(|word| text.contains(word)))
+        };
+        let is_copy = has_words(&["CREATE", "SELECT", "FROM"])
+            || has_words(&["CREATE", "LIKE"]) && !self.may_have_cut_members.is_empty();
+        for line in lines {
+            let inherits = match text(&line["kind"]) {
+                "create" | "replace" => is_copy,
+                "rename" => self.may_have_cut_members.contains(&name_of(&line["from"])),
+                _ => false,
+            };
+            self.may_have_cut_members
+                .extend(inherits.then(|| name_of(line)));
+        }
+    }
 }
 
 /// A consumer during one step of the workload.
@@ -96,8 +118,8 @@ pub(crate) fn check(
         Vec::from_iter(consumer.rows.keys()),
         Vec::from_iter(after.keys()),
     )?;
-    let may_be_cut = consumer.memory.may_have_cut_members;
     for (name, rows) in consumer.rows {
+        let may_be_cut = consumer.memory.may_have_cut_members.contains(&name);
         let mut expected = after[&name].rows.clone();
         let Some(rows) = rows else { continue };
         same("row count", rows.len(), expected.len())?;
@@ -252,7 +274,8 @@ impl Consumer<'_> {
         let mut row = if line["op"] == "insert" {
             Row::new()
         } else {
-            take(rows, &before, self.memory.may_have_cut_members)?
+            let may_be_cut = self.memory.may_have_cut_members.contains(&name);
+            take(rows, &before, may_be_cut)?
         };
         row.extend(after);
         for (column, changes) in fields(&line["changed"]) {

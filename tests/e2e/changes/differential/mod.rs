@@ -168,14 +168,11 @@ fn replay(
                 .iter()
                 .map(|statement| format!("\n  {statement:?}")),
         );
-        memory.may_have_cut_members |= checkpoint
-            .statements
-            .iter()
-            .any(|text| copies_columns(text));
         let is_due =
             |line: &&Value| line["gtid"].as_str().map_or(0, last_number) <= checkpoint.transaction;
         let step;
         (step, lines) = lines.split_at(lines.iter().take_while(is_due).count());
+        memory.follow(&checkpoint.statements, step);
         let was_all_known = rates.tables.unknown == unknown_tables;
         consumer::check(before, step, &checkpoint.tables, rates, &mut memory)
             .map_err(|error| error + &script)?;
@@ -185,14 +182,6 @@ fn replay(
         before = &checkpoint.tables;
     }
     Ok(())
-}
-
-/// Whether it is `CREATE TABLE ... SELECT * FROM`. Comments can stand between the words.
-fn copies_columns(statement: &str) -> bool {
-    let text = statement.to_uppercase();
-    ["CREATE", "SELECT", "FROM"]
-        .iter()
-        .all(|word| text.contains(word))
 }
 
 fn seeds(usual: Range<u64>) -> Range<u64> {
