@@ -200,6 +200,9 @@ fn file_creates_and_changes_streams_on_other_nodes_and_deletes_none() {
         "--dry-run",
     )
     .expect(1, "there is no stream 'new'");
+    let mistyped = "[streams.new]\nquota = '5GB'";
+    apply(&operator, mistyped, "--dry-run").expect(0, "creates the stream 'new' without a server");
+    apply(&operator, mistyped, "").expect(1, "add --yes");
     assert!(node.wait_streams().stream("new").is_none());
     apply(&operator, &text, &format!("--source {address}")).expect(0, "Applied 4 changes");
     source.run(&["CREATE DATABASE shop"]);
@@ -220,4 +223,7 @@ fn file_creates_and_changes_streams_on_other_nodes_and_deletes_none() {
     assert_eq!(result.json()["changes"], json!([]));
     apply(&operator, "[streams.default]", "--prune --yes").expect(0, "a stream is never deleted");
     assert_eq!(export(&operator), saved);
+
+    apply(&operator, "[streams.spare]\ncopies = 1", "--yes").expect(0, "Applied 1 change");
+    assert!(export(&operator).contains("[streams.spare]"));
 }

@@ -64,6 +64,7 @@ impl ApplyArgs {
         let mut plans = plan(&targets).context("nothing was changed")?;
         file.refuse(problems(&file, &plans))?;
         file.refuse(self.check(&file, &targets, &mut plans)?)?;
+        let may_be_mistyped = warn_of_streams_without_servers(&file, &mut plans);
 
         let text = diff::text(&plans, &unlisted);
         let mut fields = diff::json(&plans, &unlisted);
@@ -78,7 +79,7 @@ impl ApplyArgs {
             return done(&format!("Dry run: {} not applied.", counted(count)), fields);
         }
         let question = format!("Apply {}?", counted(count));
-        if diff::changes(&plans).any(|(_, change)| change.is_pruning) {
+        if may_be_mistyped || diff::changes(&plans).any(|(_, change)| change.is_pruning) {
             self.confirm.insist(&question, &text)?;
         } else {
             self.confirm.proceed(&question, || Ok(text))?;
@@ -197,7 +198,7 @@ impl ApplyArgs {
     /// Makes one change, and waits for what the later ones depend on.
     fn apply(&self, name: &str, target: &mut Target, change: &Change) -> Result<()> {
         let mut warnings = self.send(target, &change.section, false)?;
-        if change.section.kind == Kind::Stream && change.action == Action::Add {
+        if creates_stream(change) {
             target.client = self.await_stream(name)?;
             target.desired.new_stream = None;
         } else if change.section.kind == Kind::Failover {
@@ -293,20 +294,42 @@ fn problems(file: &SettingsFile, plans: &[StreamPlan]) -> Vec<Mistake> {
     mistakes
 }
 
-/// A typo in one table's header would otherwise create a stream.
+/// A typo in a header below a stream's own would otherwise create a stream.
 fn mistyped_stream(file: &SettingsFile, name: &str, changes: &[Change]) -> Option<Mistake> {
     let own = Section::of(Kind::Stream);
-    let is_new = changes
-        .iter()
-        .any(|change| change.section == own && change.action == Action::Add);
-    let sections = &file.streams[name];
-    let is_described = !sections[&own].values.is_empty()
-        || sections.keys().any(|section| section.kind == Kind::Server);
+    let is_new = changes.iter().any(creates_stream);
+    let is_described = !file.streams[name][&own].values.is_empty() || has_server(file, name);
     let text = format!(
         "there is no stream '{name}'. Check its name. To create it, give it a server, or `copies` in \
          [streams.{name}]"
     );
     (is_new && !is_described).then(|| (file.line(name, &own, None), text))
+}
+
+/// A typo in a stream's own header looks like a new stream without a server. One with a server needs
+/// `--source`, which shows the intent. Returns whether it has warned.
+fn warn_of_streams_without_servers(file: &SettingsFile, plans: &mut [StreamPlan]) -> bool {
+    let mut has_warned = false;
+    for StreamPlan { name, plan } in plans {
+        let creation = plan.changes.iter_mut().find(|one| creates_stream(one));
+        if let Some(change) = creation.filter(|_| !has_server(file, name)) {
+            change.warnings.push(format!(
+                "this creates the stream '{name}' without a server. If you meant an existing stream, \
+                 correct its name"
+            ));
+            has_warned = true;
+        }
+    }
+    has_warned
+}
+
+fn creates_stream(change: &Change) -> bool {
+    change.section.kind == Kind::Stream && change.action == Action::Add
+}
+
+fn has_server(file: &SettingsFile, stream: &str) -> bool {
+    let mut sections = file.streams[stream].keys();
+    sections.any(|section| section.kind == Kind::Server)
 }
 
 /// Fails if the cluster still differs from the file, as after another operator's change or a failover.
