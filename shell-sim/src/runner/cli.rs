@@ -292,10 +292,10 @@ fn play(which: &ScheduleArgs, how: Verbosity) -> Result<u8, String> {
     Ok(code)
 }
 
-/// Returns the version and, if known, the commit that the binary was built from. `ci/lib/prepare`
-/// passes the commit to the build, with a plus sign if the working tree was modified.
+/// Returns the version and, if known, the commit. `ci/lib/prepare` sets it, with a plus sign if the
+/// working tree was modified. It is read at run time, so that a commit does not change the binary.
 fn built_from() -> String {
-    let commit = option_env!("KINGBUS_COMMIT").unwrap_or("unknown");
+    let commit = std::env::var("KINGBUS_COMMIT").unwrap_or_else(|_| "unknown".to_owned());
     format!("version {}, commit {commit}", env!("CARGO_PKG_VERSION"))
 }
 
