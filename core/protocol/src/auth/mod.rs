@@ -6,8 +6,7 @@
 
 pub mod crypt;
 
-use mysql_common::auth::plugins::caching_sha2_password::scramble_sha256;
-use mysql_common::auth::plugins::mysql_native_password::scramble_native;
+use mysql_common::scramble::{scramble_native, scramble_sha256};
 use serde::{Deserialize, Serialize};
 use sha1::Sha1;
 use sha2::{Digest, Sha256};
