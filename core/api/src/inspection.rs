@@ -178,13 +178,8 @@ pub struct TableFacts {
     pub triggers: Vec<Vec<String>>,
     /// Whether the account may see triggers.
     pub sees_triggers: bool,
-    /// For version 1.0, the foreign keys that refer to it: table, referenced column, delete rule, update
-    /// rule, database, constraint and column.
-    pub references: Vec<Vec<String>>,
     /// The storage engine.
     pub engine: String,
-    /// Whether the source writes the rows of cascades to the binlog.
-    pub logs_cascades: bool,
     /// The foreign keys of which it is the parent or the child.
     pub foreign_keys: BTreeSet<ForeignKey>,
     /// Whether the account may see the foreign keys of all tables.

@@ -166,19 +166,15 @@ impl Extractor {
         if table.is_sequence() {
             return Ok(());
         }
-        let is_legacy = self.scope.detail == Detail::Legacy;
-        if is_legacy && table.is_versioned() {
-            return Err(Box::new(ExtractError::Versioned));
-        }
         if !self.is_selected(selected, before, after)? || before == after {
             return Ok(());
         }
         let absent = absent_columns(before, after);
         // MariaDB 11.8 leaves generated columns out even of a full image.
-        if !absent.is_empty() && (is_legacy || !table.flavor.is_mariadb()) {
+        if !absent.is_empty() && !table.flavor.is_mariadb() {
             return Err(Box::new(ExtractError::PartialImage));
         }
-        let has = |flag| self.flags & flag != 0 && !is_legacy;
+        let has = |flag| self.flags & flag != 0;
         let flags = Flags {
             skips_checks: has(NO_FOREIGN_KEY_CHECKS_F),
             logs_cascades: has(USE_SQL_FOREIGN_KEY_F) && !table.flavor.is_mariadb(),
@@ -514,7 +510,7 @@ fn describe(selected: &SelectedTable, flags: Flags, absent: Vec<usize>) -> Logge
             .collect(),
         key: table.key.clone(),
         types: table.columns.iter().map(value_type).collect(),
-        flags: Some(flags),
+        flags,
         absent,
         cascades: cascades.collect(),
         unlinked_children: selected.unlinked_children.clone(),

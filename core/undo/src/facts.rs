@@ -49,10 +49,6 @@ pub fn add_facts(facts: &mut TableFacts, name: &Name, replies: [Rows; 7]) {
     facts.triggers.extend(triggers);
     facts.foreign_keys.extend(foreign_keys(&children));
     facts.foreign_keys.extend(foreign_keys(&parents));
-    for mut row in children {
-        row.truncate(7);
-        facts.references.push(row);
-    }
     if columns.len() < facts.columns.len() {
         return;
     }

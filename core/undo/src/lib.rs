@@ -57,8 +57,6 @@ pub struct Scope {
 /// What the lines of a scan contain.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Detail {
-    /// Only what the command of version 1.0 understands.
-    Legacy,
     #[default]
     Changes,
     /// Also the unchanged values of updates, which takes about twice as long.

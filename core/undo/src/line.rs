@@ -27,18 +27,14 @@ pub(crate) struct LoggedTable {
     pub(crate) name: Name,
     pub(crate) columns: Vec<(String, Class)>,
     pub(crate) key: Vec<usize>,
-    /// One for each column. Version 1.0 sends neither this field nor the following ones.
-    #[serde(default)]
+    /// One for each column.
     pub(crate) types: Vec<Type>,
-    pub(crate) flags: Option<Flags>,
+    pub(crate) flags: Flags,
     /// The columns that the row images lack.
-    #[serde(default)]
     pub(crate) absent: Vec<usize>,
     /// The foreign key actions that these rows could trigger at the time, as far as they are known.
-    #[serde(default)]
     pub(crate) cascades: Vec<LoggedCascade>,
     /// The tables that a delete is known not to have reached, whatever their foreign keys are today.
-    #[serde(default)]
     pub(crate) unlinked_children: Vec<Name>,
 }
 

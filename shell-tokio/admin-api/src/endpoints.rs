@@ -168,6 +168,4 @@ pub const UNSET_ROW_INDEX: Endpoint<(), (), (), Done> = at("DELETE /v1/row-index
 pub const UNDO_SOURCE: Endpoint<(), (), (), UndoSource> = at("GET /v1/undo/source");
 pub const UNDO_CHANGES: Endpoint<(), UndoQuery, (), Raw> = at("GET /v1/undo/changes");
 pub const UNDO_FULL_ROWS: Endpoint<(), UndoQuery, (), Raw> = at("GET /v1/undo/full-rows");
-/// What version 1.0 has instead of those three.
-pub const UNDO_ROWS: Endpoint<(), UndoQuery, (), Raw> = at("GET /v1/undo/rows");
 pub const UNDO_TABLE: Endpoint<(), TableQuery, (), TableFacts> = at("GET /v1/undo/table");

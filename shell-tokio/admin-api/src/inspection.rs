@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::request::{Endpoint, Raw, at};
+
 /// Query parameters of `GET /v1/top`.
 #[derive(Deserialize, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -104,6 +106,15 @@ pub struct UndoQuery {
     /// The time zone for generated columns, triggers and altered columns.
     /// Default: the server's
     pub time_zone: Option<String>,
+}
+
+impl UndoQuery {
+    /// Returns the text whose hash identifies this undo in its state file. The path is not routed, but
+    /// stored hashes include it.
+    pub fn identity(&self) -> String {
+        let endpoint: Endpoint<(), UndoQuery, (), Raw> = at("GET /v1/undo/rows");
+        endpoint.query(self).target()
+    }
 }
 
 /// An undo.

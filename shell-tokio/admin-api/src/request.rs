@@ -146,7 +146,7 @@ mod tests {
     #[test]
     fn undo_keeps_the_encoding_that_its_state_file_hashes() {
         let text = |text: &str| Some(text.to_owned());
-        let request = endpoints::UNDO_ROWS.query(&UndoQuery {
+        let query = UndoQuery {
             target: text("7"),
             since: text("1 hour ago"),
             until: text(""),
@@ -158,9 +158,9 @@ mod tests {
             exempt_columns: None,
             ignore: None,
             time_zone: None,
-        });
+        };
         assert_eq!(
-            request.target(),
+            query.identity(),
             "/v1/undo/rows?target=7&since=1%20hour%20ago&until=&tables=a~.%2A&operations=delete\
              &keys=%2B%0A%26"
         );

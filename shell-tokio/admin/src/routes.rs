@@ -60,7 +60,6 @@ pub(crate) fn aliases() -> Vec<Route> {
         declared(endpoints::UNDO_SOURCE, undo::source, ""),
         declared(endpoints::UNDO_CHANGES, undo::changes, ""),
         declared(endpoints::UNDO_FULL_ROWS, undo::full_rows, ""),
-        declared(endpoints::UNDO_ROWS, undo::legacy_rows, ""),
         declared(endpoints::UNDO_TABLE, undo::table, ""),
         declared(endpoints::EXPORT_SETTINGS, settings::export, ""),
         declared(endpoints::DIFF_SETTINGS, settings::diff, ""),

@@ -179,13 +179,12 @@ fn history_follows_a_row_with_and_without_the_index() {
             "row-history?table=d.r&key=1",
             "top",
             "undo?target=5",
-            "undo/rows?target=5",
             "undo/changes?target=5",
             "undo/full-rows?target=5",
             "undo/source"
         ]
         .map(|path| get(path).code),
-        [403; 7]
+        [403; 6]
     );
 }
 

@@ -12,7 +12,7 @@ use kingbus_schema::{Name, fold_case};
 
 use super::usage::Usage;
 use crate::Operation;
-use crate::line::{Flags, Image, Row};
+use crate::line::{Image, Row};
 
 /// The tables of an undo, seen together.
 pub(super) struct Schema<'a> {
@@ -69,7 +69,7 @@ impl<'a> Schema<'a> {
         for table in tables {
             let name = &table.logged.name;
             *schema.selected.entry(name).or_insert(true) &= table.updates + table.deletes == 0;
-            if schema.flags(table).skips_checks && schema.cascaded(table) != table.operations() {
+            if table.logged.flags.skips_checks && schema.cascaded(table) != table.operations() {
                 schema.unchecked.insert(name);
                 for key in &facts[name].foreign_keys {
                     schema.unchecked.extend([&key.parent, &key.child]);
@@ -77,13 +77,6 @@ impl<'a> Schema<'a> {
             }
         }
         schema
-    }
-
-    pub(super) fn flags(&self, table: &Usage) -> Flags {
-        table.logged.flags.unwrap_or(Flags {
-            skips_checks: false,
-            logs_cascades: self.facts[&table.logged.name].logs_cascades,
-        })
     }
 
     pub(super) fn is_unchecked(&self, name: &Name) -> bool {
@@ -97,7 +90,7 @@ impl<'a> Schema<'a> {
     /// Returns the operations whose rows may be those of a logged cascade, which are flagged as unchecked. An
     /// event has the flags of its first row, so they say nothing about a cascade within one table.
     pub(super) fn cascaded(&self, table: &Usage) -> Vec<Operation> {
-        let flags = self.flags(table);
+        let flags = table.logged.flags;
         let explains = |key: &ForeignKey, operation| match operation {
             Operation::Insert => false,
             Operation::Update => {
@@ -159,7 +152,7 @@ impl<'a> Schema<'a> {
     }
 
     fn key_change(&self, table: &Usage, key: &ForeignKey) -> KeyChange {
-        let flags = self.flags(table);
+        let flags = table.logged.flags;
         if !acts_on_update(key) || !table.updates_any(&key.parent_columns) {
             KeyChange::Nothing
         } else if flags.logs_cascades {
@@ -169,16 +162,14 @@ impl<'a> Schema<'a> {
         } else if key.on_update == SetNull {
             KeyChange::Nulled
         } else {
-            self.irreversibility(table, key)
+            self.irreversibility(key)
                 .map_or(KeyChange::Followed, KeyChange::Irreversible)
         }
     }
 
-    fn irreversibility(&self, table: &Usage, key: &ForeignKey) -> Option<&'static str> {
+    fn irreversibility(&self, key: &ForeignKey) -> Option<&'static str> {
         let cascade = cascade(vec![key], self.facts);
-        if table.logged.flags.is_none() {
-            Some("the node is too old to tell whether foreign key checks were on")
-        } else if cascade.iter().any(|key| !self.is_unique(key)) {
+        if cascade.iter().any(|key| !self.is_unique(key)) {
             Some("the referenced index is not unique")
         } else if cascade.iter().any(|key| self.is_unchecked(&key.parent)) {
             Some("other selected changes were made without foreign key checks")

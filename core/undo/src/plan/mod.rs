@@ -353,10 +353,7 @@ impl Plan {
 }
 
 fn uses_local_time(tables: &[Option<Table>], options: &Options) -> bool {
-    let tables = || tables.iter().flatten();
-    // A node of version 1.0 does not say which values would have to be converted.
-    tables().all(|table| !table.usage.logged.types.is_empty())
-        && (options.time_zone.is_some() || tables().any(Table::needs_local_time))
+    options.time_zone.is_some() || tables.iter().flatten().any(Table::needs_local_time)
 }
 
 fn changes_by_name(tables: &[Option<Table>]) -> Vec<TableChanges> {

@@ -67,7 +67,7 @@ impl Table {
             label: table_label(name),
             usage: usage.clone(),
             facts: facts.clone(),
-            flags: schema.flags(usage),
+            flags: usage.logged.flags,
             columns,
             identity: if key.is_empty() { &writable } else { key }.clone(),
             writable,
@@ -270,7 +270,7 @@ impl Table {
                  The SQL checks for them again, and needs that privilege.",
             ),
             (
-                !self.facts.sees_foreign_keys && self.usage.logged.flags.is_some(),
+                !self.facts.sees_foreign_keys,
                 "cascades to hidden tables are unknown, because no account that kingbus has used has \
                  REFERENCES ON *.*.",
             ),
@@ -315,10 +315,6 @@ impl Table {
                 "a stored generated column depends on the time zone and on several columns. In a row where \
                  one of those has changed since, it cannot be checked. If the application does not use the \
                  server's default zone, give --time-zone.",
-            ),
-            (
-                self.usage.logged.flags.is_none(),
-                "the node is too old to send all that the checks need. Upgrade it.",
             ),
         ])
     }

@@ -14,7 +14,7 @@ use kingbus_base::invalid::InvalidValue;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_cdc::StreamOptions;
 use kingbus_cdc_runtime::changes::{Output, Reader, Streams, read_lines};
-use kingbus_schema::{Name, SourceTraits};
+use kingbus_schema::Name;
 use kingbus_sql_client::{Options, SqlClient};
 use kingbus_undo::scan::Scan;
 use kingbus_undo::{CascadeOrder, Detail, Planner, Scope, Script};
@@ -130,14 +130,6 @@ pub(crate) async fn full_rows(
     rows(Detail::FullRows, port, caller, query).await
 }
 
-pub(crate) async fn legacy_rows(
-    port: Port,
-    caller: Extension<Caller>,
-    query: Result<Query<UndoQuery>, QueryRejection>,
-) -> Result<Text, Failure> {
-    rows(Detail::Legacy, port, caller, query).await
-}
-
 async fn rows(
     detail: Detail,
     port: Port,
@@ -162,14 +154,7 @@ pub(crate) async fn table(
 /// Asks the source and the query server. Each account may see only a part, and the plan warns of the rest.
 async fn facts(streams: &Streams, name: &Name) -> Result<TableFacts, Refusal> {
     let catalog = streams.node.applied_catalog().await?;
-    let logs_cascades = catalog
-        .identity
-        .as_ref()
-        .is_some_and(|source| SourceTraits::of(&source.variables).logs_cascades);
-    let mut facts = TableFacts {
-        logs_cascades,
-        ..TableFacts::default()
-    };
+    let mut facts = TableFacts::default();
     for server in catalog.query_server().into_iter().chain(catalog.source) {
         let asked = timeout(FACTS_TIMEOUT, async {
             let mut client = SqlClient::connect(

@@ -16,7 +16,7 @@ use clap::Args;
 use kingbus_admin_api::endpoints;
 use kingbus_admin_api::inspection::{TableQuery, UndoQuery};
 use kingbus_admin_api::request::{Raw, Request};
-use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_api::refusal::Refusal;
 use kingbus_api::streams;
 use kingbus_base::fingerprint::Fingerprint;
 use kingbus_base::text::printable;
@@ -44,10 +44,10 @@ pub(crate) struct UndoArgs {
     #[arg(required_unless_present = "since", conflicts_with_all = ["since", "until"])]
     target: Option<String>,
     /// Undo everything from this time or position on
-    #[arg(long, alias = "from", value_name = "POSITION")]
+    #[arg(long, value_name = "POSITION")]
     since: Option<String>,
     /// Stop before this time, or after this SCN or GTID [default: latest]
-    #[arg(long, alias = "to", value_name = "POSITION")]
+    #[arg(long, value_name = "POSITION")]
     until: Option<String>,
     /// Only the transactions of this connection to the source. `kingbus top` lists the IDs, with their ranges
     #[arg(long, value_name = "ID")]
@@ -131,7 +131,7 @@ impl UndoArgs {
     fn apply(&self, client: &Client, mut server: Server) -> Result<()> {
         let has_waited = server.lock()?;
         let target = server.state()?;
-        let request = Fingerprint::of(&endpoints::UNDO_ROWS.query(&self.query(None)).target());
+        let request = Fingerprint::of(&self.query(None).identity());
         let stream = self
             .node
             .stream
@@ -221,21 +221,10 @@ impl UndoArgs {
         mut server: Option<&mut Server>,
         range: Option<(u64, u64)>,
     ) -> Result<(Plan, Spool)> {
-        let source = match client.get(&endpoints::UNDO_SOURCE) {
-            Err(error) if error.code() == ErrorCode::NotFound => None,
-            result => Some(result?),
-        };
-        let endpoint = if source.is_some() {
-            endpoints::UNDO_CHANGES
-        } else {
-            endpoints::UNDO_ROWS
-        };
-        let (mut planner, mut spool) = scan(
-            client,
-            server.as_deref_mut(),
-            &endpoint.query(&self.query(range)),
-        )?;
-        if source.is_some() && planner.needs_full_rows() {
+        let source = client.get(&endpoints::UNDO_SOURCE)?;
+        let request = endpoints::UNDO_CHANGES.query(&self.query(range));
+        let (mut planner, mut spool) = scan(client, server.as_deref_mut(), &request)?;
+        if planner.needs_full_rows() {
             let request = endpoints::UNDO_FULL_ROWS.query(&self.query(Some(planner.range()?)));
             drop((planner, spool));
             (planner, spool) = scan(client, server, &request)?;
@@ -247,7 +236,7 @@ impl UndoArgs {
             exempt_columns: self.exempt_columns.clone(),
             commits_each_change: self.server.batch_size.get() == 1,
         };
-        let plan = planner.finish(options, source.unwrap_or_default())?;
+        let plan = planner.finish(options, source)?;
         if let Some(mut order) = CascadeOrder::new(&plan) {
             spool = spool.rewrite(|line| order.take(line))?;
         }
