@@ -69,7 +69,7 @@ def play_all(arguments: argparse.Namespace) -> bool:
         print("installing WordPress and Wagtail", flush=True)
         applications.install()
         with percona_toolkit(source):
-            print(run("kingbus", "backup", "create", "--host", source.address, "--user", USER), end="")
+            print(run("kingbus", "backups", "create", "--host", source.address, "--user", USER), end="")
             results = [play(name, Incident(applications, spare)) for name in arguments.mistakes]
     print(f"{sum(results)} of {len(results)} mistakes were repaired")
     return all(results)

@@ -189,7 +189,13 @@ pub(crate) fn restore(arguments: &Arguments, figures: &mut Results) {
     let count = RESTORED.min(backlog.transactions() / 8);
     let (node, wanted) = (&cluster.nodes[0], format!("{}:1-{count}", source.uuid()));
     let (text, done) = node.command(
-        &["dump", "--until", &wanted, "--to", &files.to_string_lossy()],
+        &[
+            "dump",
+            "--until",
+            &wanted,
+            "--output-dir",
+            &files.to_string_lossy(),
+        ],
         None,
     );
     assert!(done, "{text}");

@@ -37,8 +37,10 @@ pub(crate) fn run(arguments: &Arguments, figures: &mut Results) {
     for (size, rows) in [("few", rows), ("many", 9 * rows)] {
         row_comparison::fill(&source, size, rows);
         for _ in 0..arguments.runs() {
-            let own =
-                operator.command(&format!("backup create --host 127.0.0.1:{}", source.port()));
+            let own = operator.command(&format!(
+                "backups create --host 127.0.0.1:{}",
+                source.port()
+            ));
             let mut piped = Command::new("bash");
             piped
                 .args(["-c", PIPELINE])

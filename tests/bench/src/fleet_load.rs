@@ -46,7 +46,7 @@ impl FleetLoad {
             "CREATE TABLE shop.orders (id SERIAL PRIMARY KEY, note TEXT)",
         ]);
         let create = format!(
-            "stream create {STREAM} --host 127.0.0.1 --port {} --user repl",
+            "streams add {STREAM} --host 127.0.0.1 --port {} --user repl",
             source.port()
         );
         let (output, is_created) = node.command(&Vec::from_iter(create.split(' ')), Some("repl"));
@@ -55,7 +55,7 @@ impl FleetLoad {
         let broker = Broker::start(scratch, &["broker.session.timeout.ms=60000"]);
         for delivery in ["at-least-once", "exactly-once"] {
             node.succeeds(&[
-                "sink",
+                "sinks",
                 "add",
                 delivery,
                 "--stream",
@@ -89,7 +89,7 @@ impl FleetLoad {
             connection.query_drop(&insert).expect("new rows");
             match round % (2 * CHURN_ROUNDS) {
                 0 => drop(node.add_scripted("passing", json!({})).commit()),
-                CHURN_ROUNDS => drop(node.eventually(&["stream", "delete", "passing", "--yes"])),
+                CHURN_ROUNDS => drop(node.eventually(&["streams", "remove", "passing", "--yes"])),
                 _ => {}
             }
             for (samples, process) in samples.iter_mut().zip(&self.processes) {

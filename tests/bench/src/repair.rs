@@ -21,7 +21,7 @@ pub(crate) fn run(arguments: &Arguments, figures: &mut Results) {
     let topic = format!("{name}.shop.t");
     broker.create_topic(&topic, 1, &[]);
     let add = [
-        "sink",
+        "sinks",
         "add",
         &name,
         "--kafka",
@@ -46,7 +46,7 @@ pub(crate) fn run(arguments: &Arguments, figures: &mut Results) {
         let started = Instant::now();
         stage
             .node()
-            .succeeds(&["sink", "repair", &name, "--tables", "shop.t"]);
+            .succeeds(&["sinks", "repair", &name, "--tables", "shop.t"]);
         wait_live(&stage, &name);
         figures.add("sink_repair_s", "s", started.elapsed().as_secs_f64());
         let peak = stage.cluster.nodes[0].process().resident_bytes_peak();

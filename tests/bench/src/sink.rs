@@ -105,13 +105,13 @@ fn drain(
     let name = kafka::unique("backlog");
     let probes = prepare_topics(broker, &name);
     let idle = stage.cluster.nodes[0].process().resident_bytes();
-    let add = format!("sink add {name} --kafka {} {option}", broker.address());
+    let add = format!("sinks add {name} --kafka {} {option}", broker.address());
     stage
         .node()
         .succeeds(&Vec::from_iter(add.split_whitespace()));
     stage
         .node()
-        .succeeds(&["sink", "reset", &name, "--after=earliest", "--yes"]);
+        .succeeds(&["sinks", "reset", &name, "--after=earliest", "--yes"]);
     let node = stage.cluster.nodes[0].process();
     measure(variant, node, &probes, rows, figures);
     figures.add(
@@ -119,7 +119,7 @@ fn drain(
         "MiB",
         (node.resident_bytes_peak() - idle) as f64 / MIB,
     );
-    stage.node().succeeds(&["sink", "remove", &name]);
+    stage.node().succeeds(&["sinks", "remove", &name]);
 }
 
 fn measure(
@@ -152,7 +152,7 @@ fn latency_ms(stage: &Stage, broker: &Broker, option: &str) -> f64 {
     let probes = prepare_topics(broker, &name);
     stage
         .node()
-        .succeeds(&["sink", "add", &name, "--kafka", &broker.direct(), option]);
+        .succeeds(&["sinks", "add", &name, "--kafka", &broker.direct(), option]);
     stage.run(&[PROBE]);
     await_probe(&probes);
     let mut source = stage.source.connect();
@@ -165,7 +165,7 @@ fn latency_ms(stage: &Stage, broker: &Broker, option: &str) -> f64 {
         }))
     });
     let arrivals = Vec::from_iter((0..COMMITS).map(|_| await_probe(&probes)));
-    stage.node().succeeds(&["sink", "remove", &name]);
+    stage.node().succeeds(&["sinks", "remove", &name]);
     let pairs = arrivals
         .into_iter()
         .zip(writer.join().expect("commit times"));

@@ -38,7 +38,7 @@ pub(crate) fn switchover(arguments: &Arguments, figures: &mut Results) {
         let rate = (clients.commits() - calm_commits) as f64 / calm_at.elapsed().as_secs_f64();
         figures.add("switchover_transactions_per_s", "1/s", rate);
         let started = Instant::now();
-        set.source(&["switch", &set.address(to), "--attach-old-source"]);
+        set.succeeds(&["switchover", &set.address(to), "--attach-old-source"]);
         let stall = clients.longest_stall(started);
         figures.add("switchover_stall_ms", "ms", stall.as_secs_f64() * 1e3);
     }
@@ -52,7 +52,7 @@ pub(crate) fn failover(arguments: &Arguments, figures: &mut Results) {
     println!("kill -9 of the source, with semi-sync on and under load");
     for _ in 0..if arguments.quick { 1 } else { ROUNDS } {
         let mut set = ReplicaSet::start("bench-succession", LAYOUT);
-        set.source(&["failover", "--after", "2s", "--promote"]);
+        set.succeeds(&["failover", "enable", "--after", "2s", "--promote"]);
         let ports = [0, 0, 0, 0, 1].map(|at| set.servers[at].port());
         let clients = Clients::start(&ports, Workload::Inserts, Duration::from_millis(5));
         clients.wait_commits(&set.servers[0], 200);

@@ -56,15 +56,10 @@ fn node_makes_a_token_that_the_command_line_finds_on_the_same_machine() {
     let node = &cluster.nodes[0];
     wait_open(node);
     assert!(token.exists());
-    // The web UI's files need no token, under the paths of version 0.2 either.
-    for (path, code) in [
-        ("/page.js", 307),
-        ("/ui/main.js", 200),
-        ("/page.css", 307),
-        ("/ui/style.css", 200),
-    ] {
+    // The web UI's files need no token.
+    for path in ["/ui/main.js", "/ui/style.css"] {
         let response = http::request(node.admin(), "GET", path, "").expect("a response");
-        assert_eq!(response.code, code, "{path}");
+        assert_eq!(response.code, 200, "{path}");
     }
 
     let (at, config) = (

@@ -141,7 +141,7 @@ fn disabled_semi_sync_raises_an_alert() {
         let found = alerts(&stage.cluster, 0)?;
         (found == [("source-does-not-wait".to_owned(), None)]).then_some(())
     });
-    node.eventually(&["source", "set", "--no-semi-sync"]);
+    node.eventually(&["source", "set", "--semi-sync=false"]);
     stage.cluster.wait_source("streaming");
     wait::until("asynchronous replication is accepted", || {
         alerts(&stage.cluster, 0)?.is_empty().then_some(())

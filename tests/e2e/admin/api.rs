@@ -112,7 +112,7 @@ fn any_node_answers_as_described_and_does_what_only_the_leader_can() {
     let follower = &stage.cluster.nodes[(leader + 1) % 3];
 
     source.run(&["GRANT REFERENCES ON *.* TO repl"]);
-    let (text, is_read) = follower.command(&["schema", "read"], None);
+    let (text, is_read) = follower.command(&["schema", "snapshot"], None);
     assert!(is_read, "{text}");
     source.run(&["INSERT INTO d.t VALUES (9)"]);
     stage.cluster.wait_executed(&source.executed());
@@ -183,7 +183,7 @@ fn any_node_answers_as_described_and_does_what_only_the_leader_can() {
         (!text.contains("binlog.000002") && text.contains("binlog.000003")).then_some(())
     });
     let leader = stage.cluster.leader();
-    let (text, ended_well) = follower.command(&["hand-over"], None);
+    let (text, ended_well) = follower.command(&["leader", "transfer"], None);
     assert!(ended_well, "{text}");
     stage.cluster.leader_other_than(leader);
     let gone = done(follower, "/v1/members", &json!([{ "remove": 9 }]));

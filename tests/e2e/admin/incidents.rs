@@ -22,7 +22,7 @@ fn failover_set_keeps_what_failover_enable_warns_of_turning_off() {
     );
     run(node, "failover set --after 9s");
     node.refuses(
-        &["failover", "set", "--promote", "false"],
+        &["failover", "set", "--promote=false"],
         "--attach-old-source",
     );
     assert!(run(node, "failover").contains("9 s, promotes the best candidate, and attaches"));
@@ -44,7 +44,7 @@ fn stream_that_is_created_after_a_reload_is_recorded_and_logs_its_election() {
     cluster.bootstrap();
     let node = &mut cluster.nodes[0];
     node.reload();
-    run(node, "stream create shop");
+    run(node, "streams add shop");
     file.push("-shop");
     wait::until("the stream is recorded", || {
         fs::metadata(&file).ok().filter(|file| file.len() > 0)

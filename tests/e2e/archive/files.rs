@@ -66,12 +66,20 @@ fn slow_files_are_dumped_imported_and_verified() {
         let to = scratch.directory(&format!("part{nth}"));
         done(
             node,
-            &["dump", "--from", from, "--until", until, "--to", text(&to)],
+            &[
+                "dump",
+                "--since",
+                from,
+                "--until",
+                until,
+                "--output-dir",
+                text(&to),
+            ],
         );
         assert_eq!(numbers(&to), [5, 6, 7, 8, 9, 10], "{from}");
         refused(
             node,
-            &["dump", "--to", text(&to)],
+            &["dump", "--output-dir", text(&to)],
             "a different file with this name",
         );
     }
@@ -98,11 +106,11 @@ fn slow_files_are_dumped_imported_and_verified() {
         node,
         &[
             "dump",
-            "--from",
+            "--since",
             &gtid,
             "--until",
             "scn:7",
-            "--to",
+            "--output-dir",
             text(&to),
         ],
     );
@@ -111,17 +119,23 @@ fn slow_files_are_dumped_imported_and_verified() {
 
     done(
         node,
-        &["dump", "--until", &found(11)[0], "--to", text(&all)],
+        &["dump", "--until", &found(11)[0], "--output-dir", text(&all)],
     );
     let again = done(
         node,
-        &["dump", "--until", "binlog.000004", "--to", text(&all)],
+        &[
+            "dump",
+            "--until",
+            "binlog.000004",
+            "--output-dir",
+            text(&all),
+        ],
     );
     assert_eq!(again.matches("already downloaded").count(), 2, "{again}");
     assert_files(&source, &all, 1..=4);
     refused(
         node,
-        &["dump", "--from", "yesterday", "--to", text(&all)],
+        &["dump", "--since", "yesterday", "--output-dir", text(&all)],
         "not a position",
     );
 
@@ -155,7 +169,7 @@ fn slow_files_are_dumped_imported_and_verified() {
     source.run(&["CREATE TABLE shop.last (a INT)"]);
     imported.wait_executed(&source.executed());
     let back = scratch.directory("back");
-    done(&imported.nodes[0], &["dump", "--to", text(&back)]);
+    done(&imported.nodes[0], &["dump", "--output-dir", text(&back)]);
     assert_files(&source, &back, 1..=5);
     imported.nodes[0].stop();
     refused(node, &import, "Use an empty data directory");
@@ -190,7 +204,7 @@ fn slow_files_are_dumped_imported_and_verified() {
         &[
             "verify",
             "--offline",
-            "--no-archive",
+            "--archive=false",
             "--config",
             text(&node.config()),
         ],
@@ -230,7 +244,7 @@ fn slow_real_files_of_old_and_new_servers_are_imported_or_refused_with_the_reaso
         cluster.start_all();
         cluster.wait_serving();
         let to = scratch.path().join(name);
-        done(&cluster.nodes[0], &["dump", "--to", text(&to)]);
+        done(&cluster.nodes[0], &["dump", "--output-dir", text(&to)]);
         assert!(
             fs::read(to.join("old.000007")).ok() == fs::read(&file).ok(),
             "{name}"

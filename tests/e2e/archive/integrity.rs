@@ -53,7 +53,7 @@ fn open_file_and_schema_history_survive_the_loss_of_all_nodes() {
         "GRANT REFERENCES ON *.* TO 'repl'@'%'",
         "CREATE TABLE shop.named (a INT)",
     ]);
-    done(&cluster.nodes[0], &["schema", "read"]);
+    done(&cluster.nodes[0], &["schema", "snapshot"]);
     for (from, to) in [("a", "b"), ("b", "c")] {
         rename_and_insert(&source, from, to);
         fill(&source, 0, 0);
@@ -83,7 +83,7 @@ fn open_file_and_schema_history_survive_the_loss_of_all_nodes() {
     let (node, files) = (&cluster.nodes[0], scratch.directory("files"));
     assert!(archive(node, &["list"]).0.contains("binlog.000003 (open)"));
     assert!(archive(node, &["verify"]).0.contains("Verified 3 files"));
-    assert!(archive(node, &["get", "--to", text(&files)]).1);
+    assert!(archive(node, &["get", "--output-dir", text(&files)]).1);
     assert_files(&source, &files, 1..=2);
     let own = fs::read(source.directory().join("data/binlog.000003")).expect("the source has it");
     let got = fs::read(files.join("binlog.000003")).expect("it was downloaded");
@@ -134,7 +134,7 @@ fn corrupt_objects_are_repaired_before_a_purge_and_reported_after_it() {
     fs::remove_file(object("binlog.000004.json")).expect("removed");
     cluster.purge("binlog.000005");
     let files = scratch.directory("files");
-    let (output, is_done) = archive(node, &["get", "--to", text(&files)]);
+    let (output, is_done) = archive(node, &["get", "--output-dir", text(&files)]);
     assert!(is_done, "{output}");
     assert_files(&source, &files, 1..=4);
 

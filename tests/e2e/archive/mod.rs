@@ -112,7 +112,7 @@ fn assert_archived(node: &Node, source: &Server, to: &Path) {
         (has_all && !text.contains("(open)")).then_some(())
     });
     let directory = to.to_str().expect("a path");
-    let (text, done) = archive(node, &["get", "--to", directory]);
+    let (text, done) = archive(node, &["get", "--output-dir", directory]);
     assert!(done, "{text}");
     assert_files(source, to, 1..=closed.len() as u32);
     assert!(!to.join(last).exists());
@@ -180,7 +180,10 @@ fn slow_new_leader_resumes_archiving_and_errors_are_reported() {
     let empty = scratch.directory("empty").display().to_string();
     let (text, done) = archive(&cluster.nodes[leader], &["verify", "--url", &empty]);
     assert!(!done && text.contains("archive is empty"), "{text}");
-    let (text, done) = archive(&cluster.nodes[leader], &["get", "none", "--to", "/tmp"]);
+    let (text, done) = archive(
+        &cluster.nodes[leader],
+        &["get", "none", "--output-dir", "/tmp"],
+    );
     assert!(!done && text.contains("none is not archived"), "{text}");
 }
 

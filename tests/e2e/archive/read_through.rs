@@ -167,7 +167,7 @@ fn partial_first_file_is_archived_old_files_expire_and_a_gap_is_reported() {
     refused(node, &["verify"], &missing);
     refused(
         node,
-        &["dump", "--to", text(&scratch.directory("dumped"))],
+        &["dump", "--output-dir", text(&scratch.directory("dumped"))],
         &missing,
     );
     let replica = Server::start(&scratch, "replica", &[]);

@@ -12,7 +12,7 @@ use super::{Stage, host};
 fn backup_exists_only_if_it_is_whole_and_fits_the_binlog() {
     let stage = Stage::start("backup", Version::V8_4, "backup_interval = \"1d\"\n");
     let operator = &stage.operator;
-    let create = format!("backup create {}", host(&stage.source));
+    let create = format!("backups create {}", host(&stage.source));
     stage.wait_alerts(&["backup-overdue"]);
 
     for (fault, reason) in [
@@ -40,12 +40,12 @@ fn backup_exists_only_if_it_is_whole_and_fits_the_binlog() {
     let name = stage.back_up("--allow-lock");
     stage.wait_alerts(&[]);
     operator
-        .run("backup")
+        .run("backups")
         .expect(0, &name)
         .expect(0, "can restore from");
     operator.run("status").expect(0, "restore   possible from");
     assert!(alerts::metrics(stage.node()).contains("kingbus_backups_usable 1"));
-    let fetch = format!("backup fetch {name} --output dump.sql");
+    let fetch = format!("backups fetch {name} --output dump.sql");
     operator.run(&fetch).expect(0, &stage.source.executed());
     let dump = fs::read_to_string(operator.directory().join("dump.sql")).expect("a dump");
     assert!(dump.contains("'milk'"));
@@ -58,7 +58,7 @@ fn backup_exists_only_if_it_is_whole_and_fits_the_binlog() {
         "it is encrypted, not a zstd frame"
     );
     operator
-        .run(&format!("backup remove {name}"))
+        .run(&format!("backups remove {name}"))
         .expect(1, "only usable backup");
     for (code, state) in [
         (1, "checksum mismatch"),
@@ -68,12 +68,12 @@ fn backup_exists_only_if_it_is_whole_and_fits_the_binlog() {
         bytes[100] ^= 1;
         fs::write(&piece, &bytes).expect("written");
         operator.run("archive verify").expect(code, "");
-        operator.run("backup").expect(0, state);
+        operator.run("backups").expect(0, state);
     }
     stage.write(&["DROP TABLE shop.legacy"]);
     stage.wait_alerts(&["backup-overdue", "recovery-gap"]);
     operator
-        .run(&format!("backup remove {name}"))
+        .run(&format!("backups remove {name}"))
         .expect(0, "Removed");
     assert_eq!(stage.backup_objects(), [""; 0]);
 }
@@ -85,7 +85,7 @@ fn slow_errant_killed_and_disturbed_dumps_are_not_trusted() {
     let other = stage.empty_server("other");
     other.run(&["CREATE DATABASE payroll"]);
     operator
-        .run(&format!("backup create {}", host(&other)))
+        .run(&format!("backups create {}", host(&other)))
         .expect(1, "transactions that kingbus does not");
 
     // The dump is paused after its first lines, until the file `go` exists.
@@ -96,14 +96,14 @@ fn slow_errant_killed_and_disturbed_dumps_are_not_trusted() {
     let pause = "| { case $* in *--version*) ;; *) dd bs=1 count=2000 2>/dev/null; touch paused; \
         until [ -e go ]; do sleep 0.1; done ;; esac; cat; }";
     operator.wrap_tool("mysqldump", pause);
-    let create = format!("backup create {}", host(&stage.source));
+    let create = format!("backups create {}", host(&stage.source));
     let mut killed = operator.command(&create).spawn().expect("it starts");
     wait::until("it is paused", || paused.exists().then_some(()));
     killed.kill().expect("it is running");
     killed.wait().expect("it is a child");
     fs::write(&go, "").expect("written");
     operator
-        .run("backup")
+        .run("backups")
         .expect(0, "There is no backup")
         .expect(0, "was interrupted");
 
@@ -117,7 +117,7 @@ fn slow_errant_killed_and_disturbed_dumps_are_not_trusted() {
         }
     });
     outcome.expect(0, "DDL ran during the dump");
-    operator.run("backup").expect(0, "usable, but DDL");
+    operator.run("backups").expect(0, "usable, but DDL");
 
     let earlier = stage.backup_objects();
     for file in [&paused, &go] {
@@ -131,7 +131,7 @@ fn slow_errant_killed_and_disturbed_dumps_are_not_trusted() {
                 .find(|name| !earlier.contains(name));
             let name = started.expect("it has started").replace(".started", "");
             operator
-                .run(&format!("backup remove {name}"))
+                .run(&format!("backups remove {name}"))
                 .expect(0, "Removed");
             fs::write(&go, "").expect("written");
         }
@@ -149,7 +149,7 @@ fn slow_only_a_prepared_xa_transaction_casts_doubt_on_a_dump() {
     let pause = "$(case $* in *--version*) ;; *) touch paused; \
         while [ -e paused ]; do sleep 0.1; done ;; esac)";
     operator.wrap_tool("mysqldump", pause);
-    let create = format!("backup create {}", host(&stage.source));
+    let create = format!("backups create {}", host(&stage.source));
     let lock_check = ["XA START 'x'", "XA END 'x'", "XA ROLLBACK 'x'"];
     let prepare = [
         "XA START 'x'",
@@ -165,7 +165,7 @@ fn slow_only_a_prepared_xa_transaction_casts_doubt_on_a_dump() {
             }
         });
         outcome.expect(0, "Created");
-        let list = operator.run("backup").output;
+        let list = operator.run("backups").output;
         assert_eq!(list.contains("usable, but XA"), warns, "{list}");
     }
 }
@@ -209,7 +209,7 @@ fn slow_other_tool_supplies_a_stream_and_its_gtids() {
     let operator = &stage.operator;
     let create = |script: &str| {
         fs::write(operator.directory().join("tool"), script).expect("written");
-        operator.run("backup create --json --gtids-file info -- sh tool")
+        operator.run("backups create --json --gtids-file info -- sh tool")
     };
     let record = format!(
         "printf 'binlog.000001\\t157\\t{}' >info",
@@ -235,7 +235,7 @@ fn slow_other_tool_supplies_a_stream_and_its_gtids() {
         .errors;
 
     operator
-        .run(&format!("backup fetch {name} --output fetched.sql"))
+        .run(&format!("backups fetch {name} --output fetched.sql"))
         .expect(0, "");
     server.run_file(&operator.directory().join("fetched.sql"));
     let gtids = advice
@@ -258,7 +258,7 @@ fn slow_account_of_the_guide_is_enough() {
         "CREATE USER backup",
         "GRANT SELECT, SHOW VIEW, TRIGGER, EVENT, LOCK TABLES, RELOAD, REPLICATION CLIENT ON *.* TO backup",
     ]);
-    let line = format!("backup create --user backup {}", host(&stage.source));
+    let line = format!("backups create --user backup {}", host(&stage.source));
     stage.operator.run(&line).expect(1, "XA_RECOVER_ADMIN");
     stage
         .source

@@ -24,7 +24,7 @@ fn drill_records_its_result(version: Version) {
     let load = Load::start(source, 1, 1, Duration::from_millis(10));
     stage.back_up("");
     stage.wait_alerts(&["drill-overdue"]);
-    let drill = |server, more| operator.run(&format!("backup drill {} {more}", host(server)));
+    let drill = |server, more| operator.run(&format!("backups drill {} {more}", host(server)));
 
     let first = stage.empty_server("first");
     drill(source, "").expect(1, "is a source");
@@ -61,9 +61,9 @@ fn slow_known_difference_outlasts_a_partial_drill_and_is_shown_by_a_restore() {
         let server = stage.empty_server(name);
         stage.operator.run(&format!("{line} {}", host(&server)))
     };
-    run("backup drill", "first").expect(1, "shop.sizes");
-    run("backup drill --tables shpo.*", "typo").expect(1, "matches none");
-    run("backup drill --tables shop.orders", "second").expect(0, "An earlier drill found");
+    run("backups drill", "first").expect(1, "shop.sizes");
+    run("backups drill --tables shpo.*", "typo").expect(1, "matches none");
+    run("backups drill --tables shop.orders", "second").expect(0, "An earlier drill found");
     assert_eq!(stage.status()["last_drill"]["result"], "different");
     run("restore --from-backup --through latest --dry-run", "third")
         .expect(0, "`sizes`.`f`, are rounded")

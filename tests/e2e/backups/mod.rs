@@ -86,7 +86,7 @@ impl Stage {
 
     /// Backs up the source, and returns the backup's name.
     fn back_up(&self, options: &str) -> String {
-        let line = format!("backup create --json {} {options}", host(&self.source));
+        let line = format!("backups create --json {} {options}", host(&self.source));
         let result = self.operator.run(&line).expect(0, "Created").json();
         result["name"].as_str().expect("a name").to_owned()
     }

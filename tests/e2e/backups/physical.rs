@@ -60,7 +60,7 @@ fn slow_physical_backup_of_a_promoted_source_is_rolled_forward_from_its_own_posi
         assert_eq!(orders(&server), orders(&stage.source));
 
         let (server, _) = start("drilled");
-        let drill = format!("backup drill {}", host(&server));
+        let drill = format!("backups drill {}", host(&server));
         operator.run(&drill).expect(1, "--loaded");
         operator
             .run(&format!("{drill} --backup {name} --loaded"))

@@ -114,7 +114,7 @@ fn slow_archive_alone_restores_the_server() {
     let mut cluster = Cluster::prepare(&new, 1, false);
     cluster.nodes[0].archive(&archive_section(&scratch));
     let mut operator = Operator::of(&new, &cluster.nodes[0], Version::V8_4);
-    operator.run("backup").expect(0, "usable");
+    operator.run("backups").expect(0, "usable");
     operator.run("import --archive").expect(0, "");
     cluster.start_all();
     cluster.wait_serving();

@@ -102,6 +102,6 @@ fn prints_each_row_once_across_failing_nodes_and_a_restart() {
             &[&arguments[..], &["--until", "latest"], more].concat(),
         ))
     };
-    assert_eq!([rest(&["--no-save"]), rest(&[])], [[5_002]; 2]);
+    assert_eq!([rest(&["--save=false"]), rest(&[])], [[5_002]; 2]);
     wait_saved(&cluster);
 }

@@ -97,10 +97,10 @@ fn slow_history_names_columns_as_the_server_does_through_purges_and_restarts() {
     ]);
     let schema =
         |stage: &Topology, what: &str| stage.cluster.nodes[1].command(&["schema", what], None);
-    let (text, done) = schema(&stage, "read");
+    let (text, done) = schema(&stage, "snapshot");
     let grant = text.find("GRANT ").filter(|_| !done).expect(&text);
     stage.source.run(&[&text[grant..]]);
-    let (text, done) = schema(&stage, "read");
+    let (text, done) = schema(&stage, "snapshot");
     assert!(done && text.contains("1 of 1 tables"), "{text}");
     let sources = http::request(stage.cluster.nodes[1].admin(), "GET", "/sources", "");
     assert_eq!(
@@ -179,5 +179,5 @@ fn slow_history_names_columns_as_the_server_does_through_purges_and_restarts() {
         Some(&json!("names"))
     );
     assert!(schema(&stage, "show").0.contains("shop.t"));
-    assert!(schema(&stage, "forget").1 && !schema(&stage, "show").1);
+    assert!(schema(&stage, "remove").1 && !schema(&stage, "show").1);
 }

@@ -1,4 +1,4 @@
-//! Tests the conventions that all commands share: `--json`, table headers and released spellings.
+//! Tests the conventions that all commands share: `--json`, table headers and the choice of a node.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpListener;
@@ -110,10 +110,8 @@ fn every_command_prints_one_json_document() {
     ] {
         assert!(run(line)["message"].is_string(), "{line}");
     }
-    for path in ["/v1/alerts", "/v1/findings"] {
-        let response = http::request(node.admin(), "GET", path, "").expect("a response");
-        assert_eq!(response.code, 200, "{path}");
-    }
+    let response = http::request(node.admin(), "GET", "/v1/alerts", "").expect("a response");
+    assert_eq!(response.code, 200);
 }
 
 #[test]
@@ -178,7 +176,7 @@ fn failure_has_its_code_in_json_and_keeps_its_exit_code() {
     let operator = Operator::of(&scratch, &cluster.nodes[0], Version::V8_4);
     let nobody = format!("--admin 127.0.0.1:{}", ports::free());
     for (line, exit_code, code) in [
-        ("sink show none".to_owned(), 1, "not_found"),
+        ("sinks show none".to_owned(), 1, "not_found"),
         ("purge".to_owned(), 2, "invalid_request"),
         (format!("members {nobody}"), 1, "unavailable"),
         (format!("status --check {nobody}"), 2, "unavailable"),

@@ -72,7 +72,7 @@ fn leader_transfers_leadership_before_shutdown() {
 #[test]
 fn single_node_cannot_transfer_leadership() {
     let mut stage = Topology::new("handover_alone", 1, &[]);
-    let (text, done) = stage.cluster.nodes[0].command(&["hand-over"], None);
+    let (text, done) = stage.cluster.nodes[0].command(&["leader", "transfer"], None);
     assert!(!done, "it handed over to nobody: {text}");
     assert!(text.contains("the only voter"), "{text}");
     stage.cluster.nodes[0].stop();

@@ -104,7 +104,7 @@ fn one_node_of_three_forces_a_new_cluster_and_adds_a_member() {
     stage.cluster.nodes[0].kill();
     fs::remove_dir_all(stage.cluster.nodes[0].data()).expect("its data");
 
-    let (text, done) = recover(&stage, 1, &["--begin"]);
+    let (text, done) = recover(&stage, 1, &["--force-new-cluster"]);
     assert!(
         !done && text.contains("in use by another kingbus"),
         "{text}"
@@ -113,7 +113,7 @@ fn one_node_of_three_forces_a_new_cluster_and_adds_a_member() {
 
     serves_alone(&mut stage.cluster.nodes[2]);
 
-    let (text, done) = recover(&stage, 2, &[&data(&stage, 1), "--begin"]);
+    let (text, done) = recover(&stage, 2, &[&data(&stage, 1), "--force-new-cluster"]);
     assert!(!done && text.contains("has a newer Raft log"), "{text}");
     let (text, done) = recover(&stage, 1, &[&data(&stage, 2)]);
     assert!(done && text.contains("Nothing was changed"), "{text}");
@@ -124,7 +124,7 @@ fn one_node_of_three_forces_a_new_cluster_and_adds_a_member() {
         )),
         "{text}"
     );
-    let (text, done) = recover(&stage, 1, &[&data(&stage, 2), "--begin"]);
+    let (text, done) = recover(&stage, 1, &[&data(&stage, 2), "--force-new-cluster"]);
     assert!(
         done && text.contains("Recovered. Start this node"),
         "{text}"

@@ -31,8 +31,9 @@ fn sound_candidate_takes_over_and_old_sources_are_fenced() {
         "CREATE DATABASE errant",
         "SET GLOBAL super_read_only = ON",
     ]);
-    set.source(&[
+    set.succeeds(&[
         "failover",
+        "enable",
         "--after",
         "1s",
         "--promote",
@@ -107,7 +108,7 @@ fn full_source_is_kept_and_a_blind_time_needs_an_operator() {
         ..Layout::PAIR
     };
     let mut set = ReplicaSet::start("blind", layout);
-    let text = set.source(&["failover", "--after", "1s", "--promote"]);
+    let text = set.succeeds(&["failover", "enable", "--after", "1s", "--promote"]);
     assert_contains(&text, &["no fence", "would lose"]);
     set.wait_alert("source-misconfigured", "no fence");
     set.wait_ready(1);
@@ -138,10 +139,10 @@ fn full_source_is_kept_and_a_blind_time_needs_an_operator() {
     write(&set.servers[0]);
     set.servers[0].kill();
     set.wait_alert("no-successor", "--force");
-    assert_contains(&set.source_fails(&["switch"]), &["was lagging", "--force"]);
+    assert_contains(&set.fails(&["switchover"]), &["was lagging", "--force"]);
     assert!(set.writable().is_empty());
 
-    set.source(&["switch", "--force"]);
+    set.succeeds(&["switchover", "--force"]);
     write(&set.servers[1]);
     wait_fence(&set, "fence", "none");
     set.wait_alert("source-misconfigured", "SIGKILL");

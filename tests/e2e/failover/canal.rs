@@ -45,7 +45,7 @@ fn delivers_every_acknowledged_row(version: Version) {
         Workload::Oltp,
         Duration::from_millis(20),
     );
-    set.source(&["failover", "--after", "2s", "--promote"]);
+    set.succeeds(&["failover", "enable", "--after", "2s", "--promote"]);
     clients.wait_commits(source, 300);
     set.wait_ready(1);
     set.servers[0].kill();

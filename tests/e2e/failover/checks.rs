@@ -24,7 +24,7 @@ fn candidate_on_9_7_is_checked_and_can_be_forced() {
 fn slow_grant_for_a_newer_candidate_works_on_a_5_7_source() {
     let set = start(Versions::all(V5_7).with_candidate(V8_0));
     grant_as_told(&set);
-    set.source(&["switch"]);
+    set.succeeds(&["switchover"]);
     write(&set.servers[1]);
 }
 
@@ -66,7 +66,7 @@ fn start(versions: Versions) -> ReplicaSet {
         ..Layout::PAIR
     };
     let set = ReplicaSet::start("checks", layout);
-    set.configure("add", 1);
+    set.add_candidate(1);
     set
 }
 
@@ -74,7 +74,7 @@ fn check_and_force(versions: Versions) {
     let set = start(versions);
     let (source, candidate) = (&set.servers[0], &set.servers[1]);
     grant_as_told(&set);
-    set.source(&["switch", "--dry-run"]);
+    set.succeeds(&["switchover", "--dry-run"]);
     assert_eq!(set.writable(), [0], "a dry run changes nothing");
 
     candidate.run_translated(&[
@@ -92,7 +92,7 @@ fn check_and_force(versions: Versions) {
     let both = format!("{} and the source {}", set.address(1), set.address(0));
     set.wait_alert("multiple-writable-servers", &both);
     wait_writer(&set, Some(0));
-    let text = set.source_fails(&["switch", &set.address(1)]);
+    let text = set.fails(&["switchover", &set.address(1)]);
     assert_contains(
         &text,
         &[
@@ -115,8 +115,8 @@ fn check_and_force(versions: Versions) {
         "CHANGE REPLICATION SOURCE TO SOURCE_DELAY = 0",
     ]);
     source.run(&["INSERT INTO shop.stock VALUES (1, 1, 'not replicated yet')"]);
-    set.source_fails(&["switch"]);
-    set.source(&["switch", &set.address(1), "--force"]);
+    set.fails(&["switchover"]);
+    set.succeeds(&["switchover", &set.address(1), "--force"]);
     assert_eq!(set.writable(), [1]);
     assert_eq!(candidate.row("SELECT COUNT(*) FROM shop.stock"), Some(1));
     write(candidate);
@@ -160,9 +160,9 @@ fn grant_as_told(set: &ReplicaSet) {
         _ => "RELOAD, REPLICATION_SLAVE_ADMIN, SYSTEM_VARIABLES_ADMIN",
     };
     assert_eq!(grants[0], format!("GRANT {required} ON *.* TO 'repl'@'%'"));
-    assert_contains(&set.source(&["candidates"]), &[&grants[0], &grants[1]]);
-    assert_contains(&set.source_fails(&["switch", "--dry-run"]), &[&grants[0]]);
-    assert_contains(&set.source_fails(&["switch"]), &[&grants[0]]);
+    assert_contains(&set.succeeds(&["candidates"]), &[&grants[0], &grants[1]]);
+    assert_contains(&set.fails(&["switchover", "--dry-run"]), &[&grants[0]]);
+    assert_contains(&set.fails(&["switchover"]), &[&grants[0]]);
     set.wait_alert("no-usable-candidate", &grants[0]);
     assert_eq!(set.writable(), [0]);
 

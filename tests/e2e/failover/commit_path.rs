@@ -47,8 +47,9 @@ fn commits_resume(versions: Versions) {
         add_fence_hook(&mut set);
     }
     set.servers[0].run(&[&format!("GRANT GRANT OPTION ON shop.* TO {APP}")]);
-    set.source(&[
+    set.succeeds(&[
         "failover",
+        "enable",
         "--after",
         "3s",
         "--promote",

@@ -19,7 +19,7 @@ fn slow_srv_candidate_takes_over_and_an_external_promotion_is_followed() {
         ..Layout::PAIR
     };
     let mut set = ReplicaSet::start("discovery", layout);
-    set.source(&["remove", &set.address(1)]);
+    set.succeeds(&["candidates", "remove", &set.address(1)]);
     let (port, calls) = (ports::free(), set.scratch.path().join("calls"));
     // The hook takes longer than a request may.
     let hook = format!(
@@ -35,10 +35,10 @@ fn slow_srv_candidate_takes_over_and_an_external_promotion_is_followed() {
     // Too many records for one UDP datagram, and for the candidate list.
     let many: Vec<(u16, u16)> = (0..30).map(|at| (ports::free(), at)).collect();
     let names = dns::serve(&set.scratch, port, SERVICE, &many);
-    set.source(&["add", "--host", SERVICE, "--user", REPL]);
+    set.succeeds(&["candidates", "add", SERVICE, "--user", REPL]);
     wait_listed(&set, "which list 15 of these servers");
     assert_contains(
-        &set.source(&["candidates"]),
+        &set.succeeds(&["candidates"]),
         &[&format!("localhost:{}", many[0].0)],
     );
     drop(names);
@@ -52,7 +52,7 @@ fn slow_srv_candidate_takes_over_and_an_external_promotion_is_followed() {
     write(first);
     wait_listed(&set, "no SRV record");
     wait_listed(&set, "lagging");
-    let text = set.source(&["switch", "--attach-old-source"]);
+    let text = set.succeeds(&["switchover", "--attach-old-source"]);
     assert_contains(&text, &[&format!("localhost:{}", second.port())]);
     assert_eq!(
         fs::read_to_string(&calls).expect("the hook ran"),
@@ -63,7 +63,7 @@ fn slow_srv_candidate_takes_over_and_an_external_promotion_is_followed() {
     wait_same_executed(second, first);
     assert_same_data(second, first);
 
-    set.source(&["failover", "--after", "1s"]);
+    set.succeeds(&["failover", "enable", "--after", "1s"]);
     second.run(&["SET GLOBAL super_read_only = ON"]);
     first.run_translated(&[
         "STOP REPLICA",
@@ -75,9 +75,12 @@ fn slow_srv_candidate_takes_over_and_an_external_promotion_is_followed() {
     wait_writer(&set, Some(0));
     set.cluster.wait_executed(&first.executed());
 
-    set.source(&["remove", SERVICE]);
+    set.succeeds(&["candidates", "remove", SERVICE]);
     wait::until("its servers are removed with it", || {
-        (!set.source(&["candidates", "--json"]).contains("localhost")).then_some(())
+        (!set
+            .succeeds(&["candidates", "--json"])
+            .contains("localhost"))
+        .then_some(())
     });
 }
 

@@ -30,9 +30,9 @@ fn former_source_is_attached_as_advised(version: Version) {
     former.run(&["FLUSH BINARY LOGS"]);
     write(former);
     wait_same_executed(former, source);
-    set.cluster.nodes[0].eventually(&["purge", "--to", &former.newest_binlog()]);
+    set.cluster.nodes[0].eventually(&["purge", "--before", &former.newest_binlog()]);
     set.wait_ready(1);
-    set.source(&["switch"]);
+    set.succeeds(&["switchover"]);
     write(source);
     set.wait_alert("candidate-not-replicating", "no channel");
 
@@ -42,7 +42,7 @@ fn former_source_is_attached_as_advised(version: Version) {
     wait_same_executed(source, former);
     assert_same_data(source, former);
     set.wait_cleared(&["candidate-not-replicating"]);
-    set.source(&["switch"]);
+    set.succeeds(&["switchover"]);
     wait_writable(&set, &[0]);
     write(former);
 }

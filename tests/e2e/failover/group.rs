@@ -16,7 +16,7 @@ const VERSIONS: Versions = Versions::all(Version::V8_4).source_min(Version::V8_0
 #[test]
 fn slow_group_is_followed_and_never_reconfigured() {
     let mut set = start_group();
-    set.configure("set", 1);
+    set.set_source(1);
     set.wait_source(1);
 
     // A secondary is the source, and there are no candidates.
@@ -25,24 +25,25 @@ fn slow_group_is_followed_and_never_reconfigured() {
     join(&set.servers[1]);
     set.wait_cleared(&["source-left-group"]);
 
-    set.configure("set", 0);
+    set.set_source(0);
     set.wait_source(0);
-    set.configure("add", 1);
-    set.configure("add", 2);
+    set.add_candidate(1);
+    set.add_candidate(2);
     let grant = format!("GRANT GROUP_REPLICATION_ADMIN ON *.* TO '{REPL}'@'%'");
-    assert_contains(&set.source_fails(&["switch", &set.address(1)]), &[&grant]);
+    assert_contains(&set.fails(&["switchover", &set.address(1)]), &[&grant]);
     // These would let kingbus damage a member.
     let admin = "RELOAD, REPLICATION_SLAVE_ADMIN, SYSTEM_VARIABLES_ADMIN, CONNECTION_ADMIN";
     set.servers[0].run(&[&grant, &format!("GRANT {admin} ON *.* TO '{REPL}'@'%'")]);
-    set.source(&[
+    set.succeeds(&[
         "failover",
+        "enable",
         "--after",
         "1s",
         "--promote",
         "--attach-old-source",
     ]);
     set.wait_ready(1);
-    set.source(&["switch", &set.address(1)]);
+    set.succeeds(&["switchover", &set.address(1)]);
     assert_follows(&set, 1);
     assert_contains(
         &general_log(&set.servers[1]),
@@ -62,7 +63,7 @@ fn slow_group_is_followed_and_never_reconfigured() {
     let elected = wait_elected(&set);
     assert_follows(&set, elected);
     assert_contains(
-        &set.source_fails(&["switch", &set.address(2), "--force"]),
+        &set.fails(&["switchover", &set.address(2), "--force"]),
         &["not an online member"],
     );
     join(&set.servers[2]);

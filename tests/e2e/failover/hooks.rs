@@ -56,7 +56,7 @@ fn command_vetoes_is_retried_can_be_skipped_and_fences() {
     };
 
     fail_on("before");
-    let veto = set.source_fails(&["switch"]);
+    let veto = set.fails(&["switchover"]);
     assert_contains(&veto, &["`before` hook failed", "remains the source"]);
     let is_sentence = |line: &str| line.contains("hook failed") && line.ends_with('.');
     assert!(veto.lines().any(is_sentence), "{veto}");
@@ -66,22 +66,22 @@ fn command_vetoes_is_retried_can_be_skipped_and_fences() {
 
     fail_on("after");
     assert_contains(
-        &set.source_fails(&["switch", "--attach-old-source"]),
+        &set.fails(&["switchover", "--attach-old-source"]),
         &["`after`"],
     );
     write(&set.servers[1]);
     set.wait_alert("hook-failed", "operation 2");
     wait_retry(call("after", 2, 0));
-    set.source(&["skip-hook"]);
+    set.succeeds(&["failover", "skip-hook"]);
     set.wait_cleared(&["hook-failed"]);
-    set.source_fails(&["skip-hook"]);
+    set.fails(&["failover", "skip-hook"]);
     set.wait_status("no hook is left", |status| {
         failover_in(status)["hook"].is_null().then_some(())
     });
     pass_on("after");
 
     fail_on("fence");
-    set.source(&["failover", "--after", "1s", "--promote"]);
+    set.succeeds(&["failover", "enable", "--after", "1s", "--promote"]);
     wait_same_executed(&set.servers[1], &set.servers[0]);
     set.wait_ready(0);
     set.servers[1].kill();
@@ -128,7 +128,7 @@ fn slow_command_is_killed_with_its_children_at_the_timeout() {
         ),
     );
     set.wait_ready(1);
-    assert_contains(&set.source_fails(&["switch"]), &["`before` hook failed"]);
+    assert_contains(&set.fails(&["switchover"]), &["`before` hook failed"]);
     wait::throughout("the hook's child has ended", seconds(5), || !late.exists());
     assert_eq!(set.writable(), [0]);
 }
@@ -154,7 +154,7 @@ fn webhook_vetoes_a_switchover_or_promotes() {
     };
 
     for code in [409, 302] {
-        let text = serve(&listener, |_| code, || set.source_fails(&["switch"]));
+        let text = serve(&listener, |_| code, || set.fails(&["switchover"]));
         assert_contains(&text, &[&code.to_string()]);
         write(&set.servers[0]);
     }
@@ -164,7 +164,7 @@ fn webhook_vetoes_a_switchover_or_promotes() {
         &listener,
         |_| 200,
         || {
-            let text = set.source_fails(&["switch"]);
+            let text = set.fails(&["switchover"]);
             wait_writable(&set, &[0]);
             set.wait_source(0);
             text
@@ -181,7 +181,9 @@ fn webhook_vetoes_a_switchover_or_promotes() {
         );
         promote(body, 1)
     };
-    serve(&listener, hook, || set.source(&["switch", &set.address(1)]));
+    serve(&listener, hook, || {
+        set.succeeds(&["switchover", &set.address(1)])
+    });
     assert_eq!(set.writable(), [1]);
     write(&set.servers[1]);
     set.cluster.wait_executed(&set.servers[1].executed());
@@ -208,7 +210,7 @@ fn slow_faulty_promote_hook_raises_only_true_alerts() {
         }
         200
     };
-    serve(&listener, incomplete, || set.source(&["switch"]));
+    serve(&listener, incomplete, || set.succeeds(&["switchover"]));
     wait::throughout("it does not conflict with itself", seconds(16), || {
         !has_alert("replica-id-conflict")
     });
@@ -217,7 +219,7 @@ fn slow_faulty_promote_hook_raises_only_true_alerts() {
     let broken = |body: &Value| if body["event"] == "promote" { 500 } else { 200 };
     let text = serve(&listener, broken, || {
         assert_contains(
-            &set.source_fails(&["switch"]),
+            &set.fails(&["switchover"]),
             &[&format!("is still {}", set.address(1))],
         );
         wait_writable(&set, &[1]);
@@ -226,7 +228,7 @@ fn slow_faulty_promote_hook_raises_only_true_alerts() {
 
         // Without the old source, there is nothing to fall back to.
         set.wait_ready(0);
-        set.source(&["failover", "--after", "1s", "--promote"]);
+        set.succeeds(&["failover", "enable", "--after", "1s", "--promote"]);
         set.servers[1].process().freeze();
         let text = set.wait_alert("no-writable-server", "its promotion is not complete");
         wait::throughout("the alert stays", seconds(12), || {

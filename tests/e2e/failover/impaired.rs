@@ -20,7 +20,7 @@ const LAYOUT: Layout = Layout {
     ..Layout::PAIR
 };
 
-const ARM: [&str; 4] = ["failover", "--after", "1s", "--promote"];
+const ARM: [&str; 5] = ["failover", "enable", "--after", "1s", "--promote"];
 
 const CREATE_BLOBS: &str = "CREATE TABLE shop.blobs (id SERIAL, v BLOB)";
 
@@ -47,7 +47,7 @@ fn slow_source_with_a_full_disk_is_named_and_replaced() {
     let hanging = "SELECT COUNT(*) FROM information_schema.processlist WHERE user = 'repl' AND time > 5 \
                    AND info LIKE 'SHOW%'";
     assert_eq!(source.row(hanging), Some(1));
-    assert_contains(&set.source(&["switch"]), &["SIGKILL"]);
+    assert_contains(&set.succeeds(&["switchover"]), &["SIGKILL"]);
     write(&set.servers[1]);
     set.servers[0].kill();
     assert!(commit.join().expect("no panic").is_err());
@@ -66,7 +66,7 @@ fn direct_channel_is_removed_before_the_first_write() {
     ]);
     write(&set.servers[0]);
     wait_same_executed(&set.servers[0], candidate);
-    set.source(&ARM);
+    set.succeeds(&ARM);
     set.wait_ready(1);
 
     set.servers[0].kill();
@@ -93,7 +93,7 @@ fn half_a_transaction_does_not_hold_up_the_promotion() {
     ]);
     set.servers[0].run(&[CREATE_BLOBS]);
     wait_same_executed(&set.servers[0], candidate);
-    set.source(&ARM);
+    set.succeeds(&ARM);
     set.wait_ready(1);
 
     // The receiver reconnects once at once, and must not get the rest.
@@ -128,7 +128,7 @@ fn slow_only_copy_is_awaited_while_its_applier_is_blocked() {
     move_to(direct, source.port());
     source.run(&[CREATE_BLOBS]);
     wait_same_executed(source, direct);
-    set.source(&ARM);
+    set.succeeds(&ARM);
     set.wait_ready(1);
     let mut report = direct.connect();
     report
@@ -156,7 +156,7 @@ fn slow_only_copy_is_awaited_while_its_applier_is_blocked() {
 #[test]
 fn source_that_rejects_the_password_is_replaced_when_it_dies() {
     let mut set = ReplicaSet::start("rejected-password", LAYOUT);
-    set.source(&ARM);
+    set.succeeds(&ARM);
     set.wait_ready(1);
     let source = &set.servers[0];
     source.run(&[
@@ -181,7 +181,7 @@ fn source_that_rejects_the_password_is_replaced_when_it_dies() {
 fn slow_attached_source_outlives_its_node() {
     let mut set = ReplicaSet::start("attached-moves", Layout { nodes: 3, ..LAYOUT });
     set.wait_ready(1);
-    set.source(&["switch", "--attach-old-source"]);
+    set.succeeds(&["switchover", "--attach-old-source"]);
     set.kill_node_of(0);
     write(&set.servers[1]);
     wait::until("it replicates again", || {
@@ -193,14 +193,14 @@ fn slow_attached_source_outlives_its_node() {
 #[test]
 fn slow_candidate_of_a_private_stream_catches_up_with_its_own_account() {
     let mut set = ReplicaSet::start("private-stream", Layout { nodes: 3, ..LAYOUT });
-    set.source(&["remove", &set.address(1)]);
+    set.succeeds(&["candidates", "remove", &set.address(1)]);
     // A follower lists the candidates of the leader's last report.
     for node in &set.cluster.nodes {
         node.wait_output(&["candidates"], "There is no candidate");
     }
-    assert_contains(&set.source(&ARM), &["no candidate", "fence"]);
+    assert_contains(&set.succeeds(&ARM), &["no candidate", "fence"]);
     set.follower().eventually(&["failover", "disable"]);
-    set.source(&["unset"]);
+    set.succeeds(&["source", "unset"]);
     set.servers[1].run(&["STOP REPLICA", "RESET REPLICA ALL"]);
     for node in &mut set.cluster.nodes {
         let text = fs::read_to_string(node.config()).expect("a configuration");
@@ -214,7 +214,7 @@ fn slow_candidate_of_a_private_stream_catches_up_with_its_own_account() {
     let node = &set.cluster.nodes[0];
     for line in [
         format!(
-            "stream create shop --host 127.0.0.1 --port {} --user {REPL} {password}",
+            "streams add shop --host 127.0.0.1 --port {} --user {REPL} {password}",
             set.port(0)
         ),
         format!("users add own {password} --stream shop"),

@@ -53,7 +53,7 @@ fn slow_mariadb_source_without_the_account_is_not_the_writer() {
 fn slow_unknown_user_is_recognized_whatever_the_error() {
     let set = start(Versions::all(V8_4), 1);
     for number in 0..20 {
-        let output = set.source_fails(&["set", "--user", &format!("unknown{number}")]);
+        let output = set.fails(&["source", "set", "--user", &format!("unknown{number}")]);
         assert!(
             output.contains("refused the login")
                 || output.contains("does not exist")
@@ -71,7 +71,7 @@ fn slow_new_leader_remembers_a_missing_table() {
         "SET sql_log_bin = 0",
         "CREATE TABLE shop.older (id INT PRIMARY KEY)",
     ]);
-    set.source_fails(&["switch"]);
+    set.fails(&["switchover"]);
     set.wait_alert("candidate-incomplete", "shop.older");
 
     let leader = set.cluster.leader();
@@ -80,9 +80,9 @@ fn slow_new_leader_remembers_a_missing_table() {
     set.cluster.nodes[leader].start();
     set.cluster.wait_serving();
     set.wait_alert("no-successor", "No candidate is usable");
-    assert_contains(&set.source_fails(&["switch"]), &["shop.older"]);
+    assert_contains(&set.fails(&["switchover"]), &["shop.older"]);
     assert!(set.servers[1].is_read_only());
-    set.source(&["switch", "--force"]);
+    set.succeeds(&["switchover", "--force"]);
     wait_writer(&set, Some(1));
 }
 
@@ -111,7 +111,7 @@ fn slow_source_that_cannot_be_replicated_from_is_an_error() {
     set.servers[0].kill();
     set.wait_check(1, "warnings", "not_replicating");
     assert_contains(
-        &refusal(&set, "set", &set.servers[1]),
+        &refusal(&set, &set.servers[1]),
         &["replication has not started"],
     );
 }
@@ -120,7 +120,7 @@ fn slow_source_that_cannot_be_replicated_from_is_an_error() {
 fn slow_options_decide_how_a_source_restarts_only_under_promote() {
     let mut set = start(Versions::all(V8_4).source_min(V8_0), 1);
     set.servers[1].set_flags(&[SEMI_SYNC, "--super-read-only"]);
-    set.source(&["switch"]);
+    set.succeeds(&["switchover"]);
     set.wait_source(1);
     for promotes in [true, false] {
         let policy = ["failover", "enable", "--after", "1h", "--promote"];
@@ -157,7 +157,7 @@ fn slow_recovery_from_an_old_copy_keeps_the_real_source() {
     // The servers agree with this log, so nobody has to confirm it.
     recover(&mut set);
     set.wait_ready(1);
-    set.source(&["switch"]);
+    set.succeeds(&["switchover"]);
     write(&set.servers[1]);
 
     set.cluster.nodes[0].stop();
@@ -168,15 +168,12 @@ fn slow_recovery_from_an_old_copy_keeps_the_real_source() {
     recover(&mut set);
     set.wait_alert("no-successor", &format!("{} is writable", set.address(1)));
     wait_writer(&set, None);
-    assert_contains(&refusal(&set, "set", &set.servers[0]), &["recovered log"]);
-    assert_contains(
-        &set.source_fails(&["switch", "--force"]),
-        &["recovered log"],
-    );
+    assert_contains(&refusal(&set, &set.servers[0]), &["recovered log"]);
+    assert_contains(&set.fails(&["switchover", "--force"]), &["recovered log"]);
     assert_eq!(set.writable(), [1]);
     set.servers[0].kill();
-    assert_contains(&refusal(&set, "set", &set.servers[0]), &["recovered log"]);
-    set.configure("set", 1);
+    assert_contains(&refusal(&set, &set.servers[0]), &["recovered log"]);
+    set.set_source(1);
     wait_writer(&set, Some(1));
     write(&set.servers[1]);
 }
@@ -193,16 +190,10 @@ fn mistakes_do_no_harm(version: Version) {
         source.version().is_mariadb(),
         "{output}"
     );
-    assert_contains(
-        &refusal(&set, "set", candidate),
-        &["is a replica of kingbus"],
-    );
-    set.source(&["pause"]);
-    assert_contains(
-        &refusal(&set, "set", candidate),
-        &["is a replica of kingbus"],
-    );
-    set.source(&["resume"]);
+    assert_contains(&refusal(&set, candidate), &["is a replica of kingbus"]);
+    set.succeeds(&["source", "pause"]);
+    assert_contains(&refusal(&set, candidate), &["is a replica of kingbus"]);
+    set.succeeds(&["source", "resume"]);
     set.wait_ready(1);
 
     let no_gtids = if version.is_mariadb() {
@@ -213,7 +204,7 @@ fn mistakes_do_no_harm(version: Version) {
     let stock = versions.start_candidate(&set.scratch, "stock", &[no_gtids]);
     stock.run(&[&format!("GRANT ALL ON *.* TO '{REPL}'@'%'")]);
     let address = format!("127.0.0.1:{}", stock.port());
-    set.source(&["add", &address, "--user", REPL]);
+    set.succeeds(&["candidates", "add", &address, "--user", REPL]);
     if version.is_mariadb() {
         set.wait_status("it cannot be checked", |status| {
             status.to_string().contains("error 1381").then_some(())
@@ -222,27 +213,19 @@ fn mistakes_do_no_harm(version: Version) {
         set.wait_alert("candidate-incomplete", "may be another primary");
     }
     assert!(!stock.is_read_only());
-    set.source(&["remove", &address]);
+    set.succeeds(&["candidates", "remove", &address]);
     drop(stock);
 
     let other = versions.start_candidate(&set.scratch, "other", &[]);
     other.run(&[&format!("GRANT ALL ON *.* TO '{REPL}'@'%'")]);
-    assert_contains(&refusal(&set, "add", &other), &["another replica set"]);
-    assert_contains(&refusal(&set, "set", &other), &["Check the address"]);
-    set.source(&["pause"]);
-    assert_contains(&refusal(&set, "set", &other), &["Check the address"]);
-    set.source(&["resume"]);
-    let port = other.port().to_string();
-    set.source(&[
-        "add",
-        "--host",
-        "127.0.0.1",
-        "--port",
-        &port,
-        "--user",
-        REPL,
-        "--force",
-    ]);
+    let address = format!("127.0.0.1:{}", other.port());
+    let add = ["candidates", "add", &address, "--user", REPL];
+    assert_contains(&set.fails(&add), &["another replica set"]);
+    assert_contains(&refusal(&set, &other), &["Check the address"]);
+    set.succeeds(&["source", "pause"]);
+    assert_contains(&refusal(&set, &other), &["Check the address"]);
+    set.succeeds(&["source", "resume"]);
+    set.succeeds(&[&add[..], &["--force"]].concat());
     set.wait_alert("candidate-incomplete", "may be another primary");
 
     source.run(&[
@@ -250,21 +233,21 @@ fn mistakes_do_no_harm(version: Version) {
         "CREATE TABLE shop.older (id INT PRIMARY KEY)",
     ]);
     assert_contains(
-        &set.source_fails(&["switch", &set.address(1)]),
+        &set.fails(&["switchover", &set.address(1)]),
         &["shop.older"],
     );
     wait_writer(&set, Some(0));
 
     reload(&set, 1);
-    set.source(&["switch"]);
+    set.succeeds(&["switchover"]);
     set.wait_source(1);
-    assert_contains(&refusal(&set, "set", source), &["is read-only"]);
+    assert_contains(&refusal(&set, source), &["is read-only"]);
     write(candidate);
     assert!(!other.is_read_only());
 
     set.servers[0].kill();
     assert_contains(
-        &refusal(&set, "set", &set.servers[0]),
+        &refusal(&set, &set.servers[0]),
         &["the current source is working"],
     );
     write(&set.servers[1]);
@@ -322,7 +305,7 @@ fn source_without_the_account_is_not_the_writer(version: Version) {
         set.wait_alert("no-writable-server", "without the kingbus account");
         set.follower().eventually(&["leader", "transfer"]);
         set.cluster.wait_serving();
-        set.source(&["set", "--user", REPL, "--force"]);
+        set.succeeds(&["source", "set", "--user", REPL, "--force"]);
         set.wait_alert("no-writable-server", "without the kingbus account");
         wait_writer(&set, None);
         if !is_emptied {
@@ -331,7 +314,7 @@ fn source_without_the_account_is_not_the_writer(version: Version) {
         }
     }
     set.servers[0].kill();
-    set.source(&["switch", "--force"]);
+    set.succeeds(&["switchover", "--force"]);
     wait_writer(&set, Some(1));
     write(&set.servers[1]);
 }
@@ -360,7 +343,7 @@ fn reload(set: &ReplicaSet, at: usize) {
     set.follower().eventually(&command);
     set.wait_check(at, "blockers", "reloading");
     assert_contains(
-        &set.source_fails(&["switch", &set.address(at), "--force"]),
+        &set.fails(&["switchover", &set.address(at), "--force"]),
         &["reloaded"],
     );
     assert!(!server.is_read_only());
@@ -385,12 +368,13 @@ fn start(versions: Versions, nodes: usize) -> ReplicaSet {
 }
 
 fn enable_failover(set: &ReplicaSet, after: &str) -> String {
-    set.source(&["failover", "--after", after, "--promote"])
+    set.succeeds(&["failover", "enable", "--after", after, "--promote"])
 }
 
-fn refusal(set: &ReplicaSet, verb: &str, server: &Server) -> String {
-    let port = server.port().to_string();
-    set.source_fails(&[verb, "--host", "127.0.0.1", "--port", &port, "--user", REPL])
+/// Returns why `source set` refuses a server.
+fn refusal(set: &ReplicaSet, server: &Server) -> String {
+    let address = format!("127.0.0.1:{}", server.port());
+    set.fails(&["source", "set", "--host", &address, "--user", REPL])
 }
 
 fn recover(set: &mut ReplicaSet) {

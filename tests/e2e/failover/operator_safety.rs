@@ -57,11 +57,11 @@ fn broken_settings_are_refused_and_a_switchover_can_be_canceled() {
         "last voter",
     );
     assert_contains(
-        &set.source_fails(&["set", "--host", &set.address(1), "--dry-run"]),
+        &set.fails(&["source", "set", "--host", &set.address(1), "--dry-run"]),
         &["is a replica of kingbus"],
     );
-    set.source(&["set", "--semi-sync=false", "--dry-run"]);
-    assert_contains(&set.source(&["show"]), &["semi_sync: true"]);
+    set.succeeds(&["source", "set", "--semi-sync=false", "--dry-run"]);
+    assert_contains(&set.succeeds(&["source", "show"]), &["semi_sync: true"]);
     write(source);
     let absent_port = ports::free();
     let absent = format!("127.0.0.1:{absent_port}");
@@ -107,7 +107,7 @@ fn broken_settings_are_refused_and_a_switchover_can_be_canceled() {
     ]);
     follow(candidate, &[source.port()]);
     set.wait_alert("source-does-not-wait", "Another semi-sync replica");
-    set.source(&["failover", "--after", "1h"]);
+    set.succeeds(&["failover", "enable", "--after", "1h"]);
     set.wait_alert("source-does-not-wait", "--semi-sync=false");
     assert_contains(
         &set.follower().command(&["doctor"], None).0,

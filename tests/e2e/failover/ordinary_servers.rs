@@ -25,19 +25,25 @@ fn switchover_refuses_beforehand_and_proves_its_outcome() {
     let set = ReplicaSet::start("ordinary-switchover", LAYOUT);
     let (first, second) = (&set.servers[0], &set.servers[1]);
     set.wait_ready(1);
-    let refusal = || set.source_fails(&["switch", "--dry-run"]);
+    let refusal = || set.fails(&["switchover", "--dry-run"]);
     for lock in ["FLUSH TABLES WITH READ LOCK", "LOCK INSTANCE FOR BACKUP"] {
         let mut backup = second.connect();
         backup.query_drop(lock).expect("a lock");
         assert_contains(&refusal(), &[lock]);
     }
-    set.source(&["set", "--ssl-mode", "required"]);
+    set.succeeds(&["source", "set", "--ssl-mode", "required"]);
     assert_contains(&refusal(), &["Has ssl_mode preferred"]);
-    set.source(&["add", &set.address(1), "--ssl-mode", "required"]);
+    set.succeeds(&[
+        "candidates",
+        "add",
+        &set.address(1),
+        "--ssl-mode",
+        "required",
+    ]);
 
     // This transaction is too young to be a blocker, and only the fence finds it.
     let mut manager = prepare_xa(first);
-    assert_contains(&set.source_fails(&["switch"]), &["XA RECOVER"]);
+    assert_contains(&set.fails(&["switchover"]), &["XA RECOVER"]);
     wait_writable(&set, &[0]);
     assert_contains(&refusal(), &["XA"]);
     manager
@@ -55,7 +61,7 @@ fn switchover_refuses_beforehand_and_proves_its_outcome() {
     };
     wait_same_executed(first, second);
     set_limit("1");
-    set.source(&["switch", "--attach-old-source"]);
+    set.succeeds(&["switchover", "--attach-old-source"]);
     set_limit("DEFAULT");
     let proof = format!("{}:1", second.uuid());
     assert_contains(
@@ -122,7 +128,7 @@ fn former_source_is_evicted_despite_a_stuck_test_commit() {
 fn fence_behind_test_commit(name: &str, has_client: bool) {
     let mut set = ReplicaSet::start(name, LAYOUT);
     let old = &set.servers[0];
-    set.source(&["failover", "--after", "1s", "--promote"]);
+    set.succeeds(&["failover", "enable", "--after", "1s", "--promote"]);
     set.wait_ready(1);
     old.process().freeze();
     set.wait_source(1);
@@ -165,8 +171,9 @@ fn fence_behind_test_commit(name: &str, has_client: bool) {
 #[test]
 fn former_source_is_fenced_despite_a_root_session_and_xa() {
     let set = ReplicaSet::start("ordinary-failover", LAYOUT);
-    set.source(&[
+    set.succeeds(&[
         "failover",
+        "enable",
         "--after",
         "1s",
         "--promote",

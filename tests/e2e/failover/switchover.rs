@@ -50,7 +50,7 @@ fn switchovers_move_the_writers_and_lose_nothing() {
     idle.ping()
         .expect("an abandoned switchover disconnects nobody");
 
-    let text = set.source(&["switch", "--attach-old-source"]);
+    let text = set.succeeds(&["switchover", "--attach-old-source"]);
     assert_contains(&text, &[&set.address(1)]);
     assert_eq!(set.writable(), [1]);
     clients.wait_commits(second, 10);
@@ -73,14 +73,14 @@ fn switchovers_move_the_writers_and_lose_nothing() {
         "only the channel from kingbus is removed"
     );
     set.wait_alert("events-disabled", "shop.nightly");
-    assert_contains(&set.source(&["candidates"]), &["shop.nightly"]);
+    assert_contains(&set.succeeds(&["candidates"]), &["shop.nightly"]);
     second.run(&["ALTER EVENT shop.nightly ENABLE"]);
     set.wait_cleared(&["events-disabled"]);
 
     // The promotion is executed, but kingbus does not learn that from the reply.
     set.wait_ready(0);
     set.proxies[0].lose_reply_to("GLOBAL read_only = OFF");
-    set.source(&["switch", &set.address(0), "--attach-old-source"]);
+    set.succeeds(&["switchover", &set.address(0), "--attach-old-source"]);
     assert!(!set.proxies[0].cancel_lost_reply(), "no reply was lost");
     wait_writable(&set, &[0]);
     clients.wait_commits(first, 10);
@@ -123,7 +123,7 @@ fn give_up_behind_a_long_transaction(set: &ReplicaSet) {
         long.query_drop(statement).expect("a long transaction");
     }
     let (started, before) = (Instant::now(), persisted(source, "super_read_only"));
-    let text = set.source_fails(&["switch"]);
+    let text = set.fails(&["switchover"]);
     wait::assert_fast("giving up", started.elapsed(), seconds(20));
     let id = long.connection_id();
     assert_contains(

@@ -22,7 +22,7 @@ pub(crate) fn settings_and_local_writes_are_found(version: Version) {
     let source = &set.servers[0];
     let candidate = &set.servers[1];
     let assert_refused = |part: &str| {
-        let text = set.source_fails(&["switch", "--dry-run"]);
+        let text = set.fails(&["switchover", "--dry-run"]);
         assert!(text.contains(part), "no `{part}` in: {text}");
     };
     set.wait_ready(1);
@@ -59,7 +59,7 @@ pub(crate) fn settings_and_local_writes_are_found(version: Version) {
     assert_filters("replicate_ignore_db", "'shop'", "''");
     follow(candidate, &set.cluster.ports());
     wait_same_executed(source, candidate);
-    set.source(&["switch", "--dry-run"]);
+    set.succeeds(&["switchover", "--dry-run"]);
 
     candidate.run(&[
         "SET GLOBAL gtid_strict_mode = OFF",
@@ -98,7 +98,7 @@ pub(crate) fn trimmed_source_that_skips_its_transactions_is_blocked(version: Ver
     follow(&set.servers[0], &set.cluster.ports());
     wait_same_executed(&set.servers[1], &set.servers[0]);
     wait_rows(&set.servers[0], 1);
-    let text = set.source_fails(&["switch", "--dry-run"]);
+    let text = set.fails(&["switchover", "--dry-run"]);
     assert!(text.contains("skipped them as a replica"), "{text}");
 }
 
@@ -111,8 +111,9 @@ fn fail_over_with_a_waiting_commit(name: &str, version: Version) -> ReplicaSet {
         ..Layout::PAIR
     };
     let mut set = ReplicaSet::start(name, layout);
-    set.source(&[
+    set.succeeds(&[
         "failover",
+        "enable",
         "--after",
         "2s",
         "--promote",

@@ -74,7 +74,7 @@ pub(crate) fn snapshot_sink_and_undo_are_exact(version: Version) {
     let brokers = broker.address();
     let churn = Churn::start(vec![source.port()]);
     node.succeeds(&words(&format!(
-        "sink add s --kafka {brokers} --tables k.* --snapshot --snapshot-rate 500 --create-topics \
+        "sinks add s --kafka {brokers} --tables k.* --snapshot --snapshot-rate 500 --create-topics \
          --delivery exactly-once"
     )));
     wait::until("the snapshot is complete", || {

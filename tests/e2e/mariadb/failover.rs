@@ -26,7 +26,7 @@ pub(crate) fn switchover_and_failover_lose_nothing(version: Version) {
     );
     for next in [1, 0] {
         set.wait_ready(next);
-        set.source(&["switch", &set.address(next), "--attach-old-source"]);
+        set.succeeds(&["switchover", &set.address(next), "--attach-old-source"]);
         set.wait_source(next);
         assert_eq!(set.writable(), [next]);
         clients.wait_commits(&set.servers[next], 20);
@@ -35,7 +35,7 @@ pub(crate) fn switchover_and_failover_lose_nothing(version: Version) {
     set.wait_ready(1);
     set.servers[1].run(&["SET gtid_domain_id = 9", "CREATE DATABASE errant"]);
     set.wait_alert("candidate-diverged", &set.address(1));
-    set.source(&["failover", "--after", "2s", "--promote"]);
+    set.succeeds(&["failover", "enable", "--after", "2s", "--promote"]);
     set.wait_ready(2);
     set.servers[0].kill();
     set.wait_source(2);

@@ -117,7 +117,7 @@ pub(crate) fn flavors_stay_apart(version: Version) {
     wait_source(mysql);
     let (text, is_done) = with_source(
         node,
-        &format!("stream create m --listen-port {port}"),
+        &format!("streams add m --listen-port {port}"),
         &mariadb,
     );
     assert!(is_done, "{text}");

@@ -110,7 +110,7 @@ pub(crate) fn archive_restores_a_backup(version: Version) {
     );
 
     let files = scratch.directory("files").display().to_string();
-    node.succeeds(&["dump", "--to", &files]);
+    node.succeeds(&["dump", "--output-dir", &files]);
     drop(cluster);
     let scratch = Scratch::new("mariadb-import");
     let mut cluster = Cluster::prepare(&scratch, 1, false);

@@ -100,7 +100,7 @@ pub(crate) fn dumps_equal_the_source(version: Version) {
         }
     }
     let to = stage.scratch.directory("dump");
-    node.succeeds(&["dump", "--to", &to.to_string_lossy()]);
+    node.succeeds(&["dump", "--output-dir", &to.to_string_lossy()]);
     let [wanted, found] = [source.directory().join("data"), to]
         .map(|directory| fs::read(directory.join("binlog.000002")).expect("a file"));
     assert!(wanted == found, "the file is not byte-identical");

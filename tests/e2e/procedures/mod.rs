@@ -49,8 +49,8 @@ impl Production {
             .display()
             .to_string();
         let options = ["--ssl-ca", &ca, "--compression-algorithms", "zlib"];
-        set.source(&[&["set"], &options[..]].concat());
-        set.source(&[&["add", "--host", &set.address(1)], &options[..]].concat());
+        set.succeeds(&[&["source", "set"], &options[..]].concat());
+        set.succeeds(&[&["candidates", "add", &set.address(1)], &options[..]].concat());
         load::prepare(&set.servers[0]);
         let mut production = Production {
             source: 0,

@@ -55,7 +55,7 @@ fn slow_node_without_its_index_makes_a_quorum_while_it_reads_its_log() {
             let has_led = number(other, "/term") >= term + 2;
             // A transfer that is too slow can end in another term of the same leader.
             if !has_led && other.text("/role")? == "leader" {
-                other.command(&["hand-over"], None);
+                other.command(&["leader", "transfer"], None);
             }
             (has_led && other.text("/role")? == "leader").then_some(())
         });

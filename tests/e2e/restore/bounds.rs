@@ -83,7 +83,13 @@ fn time_is_found_among_late_stamps_and_a_target_past_the_end_needs_a_current_sto
     let dump = |until: &str| {
         run(
             node,
-            &["dump", "--to", &files.to_string_lossy(), "--until", until],
+            &[
+                "dump",
+                "--output-dir",
+                &files.to_string_lossy(),
+                "--until",
+                until,
+            ],
         )
     };
     assert_fails(dump(&now), &["paused"]);

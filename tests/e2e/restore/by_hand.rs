@@ -36,7 +36,7 @@ fn printed_steps_check_the_server_and_the_result() {
         run(node, &["find", "--text", "TRUNCATE"]),
         &["No statement"],
     );
-    let all = run(node, &["find", "--text", "DROP TABLE", "--count", "9"]).expect("found");
+    let all = run(node, &["find", "--text", "DROP TABLE", "--limit", "9"]).expect("found");
     assert_eq!(all.matches("statement").count(), 2);
     let found = run(node, &["find", "--text", "DROP TABLE t", "--json"]).expect("found");
     let found: Value = serde_json::from_str(&found).expect("JSON");

@@ -42,7 +42,7 @@ fn backup_and_bucket_restore_the_last_transaction_before_a_drop() {
         node.start();
         set.cluster.wait_serving();
     }
-    set.source(&["failover", "--after", "1s", "--promote"]);
+    set.succeeds(&["failover", "enable", "--after", "1s", "--promote"]);
     let clients = Clients::start(
         &[set.port(0), set.port(1)],
         Workload::Oltp,

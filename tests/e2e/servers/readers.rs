@@ -50,9 +50,7 @@ fn slow_named_stream_has_its_own_writer_and_readers() {
         ))
         .expect(0, "");
     operator
-        .run(&format!(
-            "stream create sales --host {source} --user kingbus"
-        ))
+        .run(&format!("streams add sales --host {source} --user kingbus"))
         .expect(0, "");
     set.cluster.nodes[0].wait_stream_executed("sales", &servers[0].executed());
     operator.export("KINGBUS_USER_PASSWORD", REPL);

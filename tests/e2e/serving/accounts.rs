@@ -185,7 +185,7 @@ fn command_line_makes_and_changes_accounts() {
     cluster.wait_serving();
     let node = &cluster.nodes[0];
     let made = |arguments: &[&str]| {
-        let (text, well) = node.command(&[&["user"], arguments].concat(), None);
+        let (text, well) = node.command(&[&["users"], arguments].concat(), None);
         assert!(well, "{arguments:?}: {text}");
         let password = text
             .lines()
@@ -196,16 +196,16 @@ fn command_line_makes_and_changes_accounts() {
         let output = ask(node.port(), "watch", password, &[], "SHOW BINARY LOGS");
         output.status.success()
     };
-    let first = made(&["add", "watch", "--rights", "monitor"]);
+    let first = made(&["add", "watch", "--privileges", "monitor"]);
     assert!(first.len() == 32 && logs_in(&first));
-    let second = made(&["password", "watch", "--keep-old"]);
+    let second = made(&["set-password", "watch", "--keep-old"]);
     assert!(logs_in(&first) && logs_in(&second));
     let listed = made(&["list"]);
     assert!(
         listed.contains("watch") && listed.contains("retained"),
         "{listed}"
     );
-    made(&["password", "watch", "--discard-old"]);
+    made(&["set-password", "watch", "--discard-old"]);
     assert!(!logs_in(&first) && logs_in(&second));
     made(&["remove", "watch"]);
     assert!(!logs_in(&second));
@@ -213,9 +213,9 @@ fn command_line_makes_and_changes_accounts() {
         (&["remove", "watch"][..], "no account 'watch'"),
         (&["add", "repl"], "defined in the configuration file"),
         (&["add", "x@10.%"], "does not support host names"),
-        (&["add", "x", "--rights", "all"], "`all`"),
+        (&["add", "x", "--privileges", "all"], "`all`"),
     ] {
-        let (text, well) = node.command(&[&["user"], arguments].concat(), None);
+        let (text, well) = node.command(&[&["users"], arguments].concat(), None);
         assert!(!well && text.contains(part), "{text}");
     }
 }

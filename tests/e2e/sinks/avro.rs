@@ -60,15 +60,15 @@ fn schemas_follow_ddl_and_a_refused_one_loses_nothing() {
     let options = format!("--kafka {} {}", broker.address(), registry.options());
     stage.run(&["CREATE DATABASE d"]);
 
-    for delivery in ["--fencing false", "--delivery exactly-once"] {
+    for delivery in ["--fencing=false", "--delivery exactly-once"] {
         let sink = unique("avro");
         let topic = format!("{sink}.d.t");
         run(format!(
-            "sink add {sink} {options} {delivery} --create-topics --on-reject skip"
+            "sinks add {sink} {options} {delivery} --create-topics --on-reject skip"
         ));
         stage
             .node()
-            .wait_output(&["sink", "test", &sink], "Failed: 0.");
+            .wait_output(&["sinks", "test", &sink], "Failed: 0.");
         stage.run(&[
             "CREATE TABLE d.t (id INT PRIMARY KEY, `a b` ENUM('x', 'y') DEFAULT 'y')",
             "INSERT INTO d.t SET id = 1",
@@ -76,19 +76,19 @@ fn schemas_follow_ddl_and_a_refused_one_loses_nothing() {
         wait_delivered(node, &sink);
 
         // The pause puts good records and the refused one into one batch.
-        run(format!("sink pause {sink}"));
+        run(format!("sinks pause {sink}"));
         registry.refuse(409);
         stage.run(&[
             "DELETE FROM d.t",
             "ALTER TABLE d.t ADD n INT NOT NULL",
             "INSERT INTO d.t VALUES (2, 'x', 7)",
         ]);
-        run(format!("sink resume {sink}"));
+        run(format!("sinks resume {sink}"));
         wait_stopped(&stage, &sink, "the registry's own reason");
         wait_records(&broker, &topic, 3);
         registry.refuse(403);
-        run(format!("sink resume {sink}"));
-        node.wait_output(&["sink", "show", &sink], "403");
+        run(format!("sinks resume {sink}"));
+        node.wait_output(&["sinks", "show", &sink], "403");
         registry.accept();
         wait_delivered(node, &sink);
 
@@ -118,7 +118,7 @@ fn schemas_follow_ddl_and_a_refused_one_loses_nothing() {
             let registered = registry.schema_of(message.as_ref().expect("not null"));
             assert_eq!(run(format!("schema avro d.t {flags}")).trim(), registered);
         }
-        run(format!("sink remove {sink}"));
+        run(format!("sinks remove {sink}"));
         stage.run(&["DROP TABLE d.t"]);
     }
     node.refuses(&words("schema avro d.t"), "schema history");
@@ -136,7 +136,7 @@ fn assert_tables_and_markers_share_a_topic(stage: &Stage, registry: &FakeRegistr
     let sink = unique("avro");
     let topic = format!("{sink}.all");
     stage.node().succeeds(&words(&format!(
-        "sink add {sink} {options} --tables d.* --topic {topic} --create-topics --snapshot --markers"
+        "sinks add {sink} {options} --tables d.* --topic {topic} --create-topics --snapshot --markers"
     )));
     let records = wait_records(&Broker::shared(), &topic, 6);
     assert_eq!(
@@ -159,7 +159,7 @@ fn assert_tables_and_markers_share_a_topic(stage: &Stage, registry: &FakeRegistr
 fn assert_wrong_settings_are_explained(stage: &Stage, options: &str) {
     let node = stage.node();
     let sink = unique("avro");
-    let add = |right, wrong| format!("sink add {sink} {}", options.replace(right, wrong));
+    let add = |right, wrong| format!("sinks add {sink} {}", options.replace(right, wrong));
     for (right, wrong, part) in [
         ("https://", "https://me:secret@", "--registry-user"),
         ("https://", "", "http://"),
@@ -175,8 +175,8 @@ fn assert_wrong_settings_are_explained(stage: &Stage, options: &str) {
         ("user avro", "user other", "--registry-user"),
     ] {
         node.succeeds(&words(&add(right, wrong)));
-        node.refuses(&["sink", "test", &sink], part);
-        node.succeeds(&["sink", "remove", &sink]);
+        node.refuses(&["sinks", "test", &sink], part);
+        node.succeeds(&["sinks", "remove", &sink]);
     }
 }
 
@@ -198,14 +198,14 @@ fn slow_confluents_deserializer_reads_every_type_through_apicurio() {
         broker.address()
     );
     run(format!(
-        "sink add {sink} {common} --format avro --schema-registry {}",
+        "sinks add {sink} {common} --format avro --schema-registry {}",
         registry.url()
     ));
     stage
         .node()
-        .wait_output(&["sink", "test", &sink], "Failed: 0.");
+        .wait_output(&["sinks", "test", &sink], "Failed: 0.");
     run(format!(
-        "sink add twin {common} --debezium-compatible --topic-prefix {sink} --ddl-topic json.{sink} \
+        "sinks add twin {common} --debezium-compatible --topic-prefix {sink} --ddl-topic json.{sink} \
          --topic json.{sink}.{{database}}.{{table}} --position-topic json.{sink}.position"
     ));
 
@@ -230,7 +230,7 @@ fn slow_confluents_deserializer_reads_every_type_through_apicurio() {
     wait_stopped(&stage, &sink, "Incompatible artifact");
     assert_eq!(wait_records(&broker, &topic, 6).len(), 6);
     registry.set_compatibility(&subject, "NONE");
-    run(format!("sink resume {sink}"));
+    run(format!("sinks resume {sink}"));
     wait_delivered(stage.node(), &sink);
     wait_delivered(stage.node(), "twin");
 

@@ -30,8 +30,8 @@ fn wait_alert(stage: &Stage, name: &str, is_raised: bool) {
 
 /// Waits until `sinks test` fails with these texts. On a busy machine, its requests can time out.
 fn wait_report(stage: &Stage, sink: &str, parts: &[&str]) {
-    wait::until(&format!("sink test reports {parts:?}"), || {
-        let (report, has_passed) = stage.node().command(&["sink", "test", sink], None);
+    wait::until(&format!("sinks test reports {parts:?}"), || {
+        let (report, has_passed) = stage.node().command(&["sinks", "test", sink], None);
         (!has_passed && parts.iter().all(|part| report.contains(part))).then_some(())
     });
 }
@@ -49,7 +49,7 @@ fn bad_settings_are_refused_and_a_dead_broker_stalls_only_its_sink() {
     let node = stage.node();
     let broker = Broker::shared();
     let name = kafka::unique("s");
-    let add = format!("sink add {name} --kafka {}", broker.address());
+    let add = format!("sinks add {name} --kafka {}", broker.address());
     let empty = stage.scratch.path().join("empty.pem");
     fs::write(&empty, "").expect("written");
     for (options, part) in [
@@ -58,7 +58,7 @@ fn bad_settings_are_refused_and_a_dead_broker_stalls_only_its_sink() {
         ("--compression rar", "zstd"),
         ("--after 999999", "not been received"),
         ("--delivery twice", "exactly-once"),
-        ("--delivery exactly-once --fencing false", "must be true"),
+        ("--delivery exactly-once --fencing=false", "must be true"),
         ("--producer-property acks=1", "acks cannot be set"),
         ("--producer-property linger.ms=soon", "linger.ms"),
         ("--producer-property linger.ms", "NAME=VALUE"),
@@ -70,7 +70,7 @@ fn bad_settings_are_refused_and_a_dead_broker_stalls_only_its_sink() {
     }
     let added = run(
         &stage,
-        &format!("sink add dead --kafka 127.0.0.1:{}", ports::free()),
+        &format!("sinks add dead --kafka 127.0.0.1:{}", ports::free()),
     );
     assert_has(&added, &["Connection refused"]);
     run(
@@ -87,7 +87,7 @@ fn bad_settings_are_refused_and_a_dead_broker_stalls_only_its_sink() {
     run(
         &stage,
         &format!(
-            "sink set {name} --topic-config cleanup.policy=compact --max-record-size 4MiB --compression none"
+            "sinks set {name} --topic-config cleanup.policy=compact --max-record-size 4MiB --compression none"
         ),
     );
     stage.run(&[
@@ -134,15 +134,15 @@ fn bad_settings_are_refused_and_a_dead_broker_stalls_only_its_sink() {
 
     run(
         &stage,
-        &format!("sink set {name} --topic {name}.all --table-in-key= --ssl-ca="),
+        &format!("sinks set {name} --topic {name}.all --table-in-key= --ssl-ca="),
     );
     assert_has(
-        &run(&stage, &format!("sink show {name}")),
+        &run(&stage, &format!("sinks show {name}")),
         &["table_in_key: auto"],
     );
     wait_report(&stage, &name, &["rejects rows without a key"]);
     node.wait_output(&["status"], "Sink 'dead' cannot deliver");
-    run(&stage, "sink remove dead");
+    run(&stage, "sinks remove dead");
     assert!(!run(&stage, "consumers").contains("dead"));
 }
 
@@ -164,7 +164,7 @@ fn rejected_records_have_the_brokers_reason_and_cause_no_duplicates() {
     run(
         &stage,
         &format!(
-            "sink add {name} --kafka {} --delivery exactly-once --max-record-size 10kB --compression none",
+            "sinks add {name} --kafka {} --delivery exactly-once --max-record-size 10kB --compression none",
             broker.address()
         ),
     );
@@ -181,17 +181,17 @@ fn rejected_records_have_the_brokers_reason_and_cause_no_duplicates() {
     stage.run(&[
         "INSERT INTO d.t VALUES (1, 'a'), (2, REPEAT('x', 7000)), (3, 'b'), (4, SPACE(12000))",
     ]);
-    let error = node.wait_output(&words("sink list"), r#"of d.t with the key {"id":2}"#);
+    let error = node.wait_output(&words("sinks list"), r#"of d.t with the key {"id":2}"#);
     assert_has(&error, &["stopped", "max.message.bytes"]);
     run(&stage, remedy(&error));
     assert_has(
-        &node.wait_output(&words("sink list"), r#"{"id":4}"#),
+        &node.wait_output(&words("sinks list"), r#"{"id":4}"#),
         &["--max-record-size is"],
     );
 
     run(
         &stage,
-        &format!("sink set {name} --dead-letter-topic {letters}"),
+        &format!("sinks set {name} --dead-letter-topic {letters}"),
     );
     stage.run(&[
         "INSERT INTO d.log VALUES ('')",
@@ -217,7 +217,7 @@ fn rejected_records_have_the_brokers_reason_and_cause_no_duplicates() {
         metrics.find(&format!(r#"sink_dead_letters_total{{sink="{name}"}} 3"#))
     });
     wait_alert(&stage, "sink-dead-letters", true);
-    run(&stage, &format!("sink ack {name}"));
+    run(&stage, &format!("sinks ack {name}"));
     wait_alert(&stage, "sink-dead-letters", false);
 }
 
@@ -228,7 +228,7 @@ fn each_missing_acl_is_named_before_it_is_needed() {
     let broker = Broker::shared();
     let name = kafka::unique("s");
     let topic = format!("{name}.d.t");
-    let test = ["sink", "test", &name];
+    let test = ["sinks", "test", &name];
     broker.create_topic(&topic, 1, &[]);
     broker.grant(
         "alice",
@@ -238,18 +238,18 @@ fn each_missing_acl_is_named_before_it_is_needed() {
     run(
         &stage,
         &format!(
-            "sink add {name} --kafka {} --tables d.* --create-topics --sasl-mechanism PLAIN --user alice {}",
+            "sinks add {name} --kafka {} --tables d.* --create-topics --sasl-mechanism PLAIN --user alice {}",
             broker.sasl(),
             password_option(&stage, "wrong")
         ),
     );
     wait_report(&stage, &name, &["Invalid username or password"]);
-    node.wait_output(&words("sink list"), "Invalid username or password");
+    node.wait_output(&words("sinks list"), "Invalid username or password");
 
     run(
         &stage,
         &format!(
-            "sink set {name} {}",
+            "sinks set {name} {}",
             password_option(&stage, kafka::PASSWORD)
         ),
     );
@@ -257,12 +257,12 @@ fn each_missing_acl_is_named_before_it_is_needed() {
         &stage,
         &name,
         &[
-            "--ddl false",
+            "--ddl=false",
             "Grant Write on the transactional IDs",
             "A new table would stall",
         ],
     );
-    run(&stage, &format!("sink set {name} --ddl false"));
+    run(&stage, &format!("sinks set {name} --ddl=false"));
     stage.run(&[
         "ALTER TABLE d.t COMMENT 'new'",
         "INSERT INTO d.t VALUES (1, 'unfenced')",
@@ -276,7 +276,7 @@ fn each_missing_acl_is_named_before_it_is_needed() {
     wait_delivered(node, &name);
 
     // Exactly-once delivery has no fallback.
-    run(&stage, &format!("sink set {name} --delivery exactly-once"));
+    run(&stage, &format!("sinks set {name} --delivery exactly-once"));
     stage.run(&["INSERT INTO d.t VALUES (2, 'once')"]);
     let id = format!("kingbus-{name}-");
     let positions = format!("{name}-kingbus-position");
@@ -298,7 +298,7 @@ fn each_missing_acl_is_named_before_it_is_needed() {
             Operation::Read,
         ),
     ] {
-        node.wait_output(&words("sink list"), error);
+        node.wait_output(&words("sinks list"), error);
         wait_report(&stage, &name, &[error]);
         assert_eq!(broker.records(&topic).len(), 1);
         broker.grant("alice", resource, &[operation]);
@@ -363,7 +363,7 @@ fn oauth_tokens_are_fetched_and_renewed() {
     run(
         &stage,
         &format!(
-            "sink add {name} --kafka {} --delivery exactly-once --sasl-mechanism OAUTHBEARER \
+            "sinks add {name} --kafka {} --delivery exactly-once --sasl-mechanism OAUTHBEARER \
          --user client {} \
          --oauth-token-url {} --oauth-scope kafka --oauth-extensions logicalCluster=one",
             broker.sasl(),
@@ -374,7 +374,7 @@ fn oauth_tokens_are_fetched_and_renewed() {
     wait_report(&stage, &name, &["invalid_client"]);
     run(
         &stage,
-        &format!("sink set {name} {}", password_option(&stage, "right")),
+        &format!("sinks set {name} {}", password_option(&stage, "right")),
     );
     wait::until("the first token has expired", || {
         (issued.load(Ordering::Relaxed) > 2).then_some(())
@@ -382,7 +382,7 @@ fn oauth_tokens_are_fetched_and_renewed() {
     stage.run(&["INSERT INTO d.t VALUES (1, 'a')"]);
     assert_eq!(values_through(&broker, &format!("{name}.d.t"), "a"), ["a"]);
     let elsewhere = format!(
-        "sink set {name} --oauth-token-url http://127.0.0.1:{}",
+        "sinks set {name} --oauth-token-url http://127.0.0.1:{}",
         ports::free()
     );
     stage
@@ -398,7 +398,7 @@ fn slow_single_broker_without_a_transaction_log_is_used_unfenced() {
         "auto.create.topics.enable=false",
     ];
     let broker = Broker::start(&stage.scratch, &properties);
-    run(&stage, &format!("sink add s --kafka {}", broker.address()));
+    run(&stage, &format!("sinks add s --kafka {}", broker.address()));
     wait_report(
         &stage,
         "s",
@@ -410,10 +410,10 @@ fn slow_single_broker_without_a_transaction_log_is_used_unfenced() {
     stage.run(&["INSERT INTO d.t VALUES (1, 'a')"]);
     stage
         .node()
-        .wait_output(&words("sink list"), "Create it, or set --create-topics");
+        .wait_output(&words("sinks list"), "Create it, or set --create-topics");
     broker.create_topic("s.d.t", 1, &[]);
     assert_eq!(values_through(&broker, "s.d.t", "a"), ["a"]);
     wait_alert(&stage, "sink-unfenced", true);
-    run(&stage, "sink set s --fencing false");
+    run(&stage, "sinks set s --fencing=false");
     wait_alert(&stage, "sink-unfenced", false);
 }

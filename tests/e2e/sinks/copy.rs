@@ -111,13 +111,13 @@ fn stale_tables_are_reported_until_the_guides_consumer_has_their_rows() {
     let consumer = Consumer::start(&stage);
     stage.node().refuses(
         &words(&format!(
-            "sink add s --mask-columns d.quiet.typo {}",
+            "sinks add s --mask-columns d.quiet.typo {}",
             consumer.options
         )),
         "does not exist",
     );
     let added = stage.node().succeeds(&words(&format!(
-        "sink add typos --tables typo.* --exclude-columns d.*.typo --mask-key-file {} {}",
+        "sinks add typos --tables typo.* --exclude-columns d.*.typo --mask-key-file {} {}",
         stage.scratch.path().join("copy.secret").display(),
         consumer.options
     )));
@@ -128,9 +128,9 @@ fn stale_tables_are_reported_until_the_guides_consumer_has_their_rows() {
     ] {
         assert!(added.contains(warning), "{added}");
     }
-    stage.node().succeeds(&words("sink remove typos --yes"));
+    stage.node().succeeds(&words("sinks remove typos --yes"));
     let added = stage.node().succeeds(&words(&format!(
-        "sink add s --tables d.* --snapshot {}",
+        "sinks add s --tables d.* --snapshot {}",
         consumer.options
     )));
     assert!(added.contains("makes d.child stale"), "{added}");
@@ -165,10 +165,12 @@ fn stale_tables_are_reported_until_the_guides_consumer_has_their_rows() {
         .expect("a response")
         .body;
     assert!(metrics.contains(r#"sink_stale_tables{sink="s"} 5"#));
-    node.wait_output(&words("sink show s"), "d.quiet: live");
+    node.wait_output(&words("sinks show s"), "d.quiet: live");
 
-    node.succeeds(&words("sink repair s --tables d.altered,d.child,d.partial"));
-    node.wait_output(&words("sink show s"), "d.partial: live");
+    node.succeeds(&words(
+        "sinks repair s --tables d.altered,d.child,d.partial",
+    ));
+    node.wait_output(&words("sinks show s"), "d.partial: live");
     wait_delivered(node, "s");
     assert_eq!(
         stale(node),
@@ -176,7 +178,7 @@ fn stale_tables_are_reported_until_the_guides_consumer_has_their_rows() {
     );
 
     node.succeeds(&words(
-        "sink set s --markers --on-stale resnapshot --resnapshot-interval 1s",
+        "sinks set s --markers --on-stale resnapshot --resnapshot-interval 1s",
     ));
     wait::until("all tables are live", || {
         stale(node).is_empty().then_some(())
@@ -185,12 +187,12 @@ fn stale_tables_are_reported_until_the_guides_consumer_has_their_rows() {
                     quiet 3 2, swapped 2 2";
     assert_eq!(consumer.rows(), expected);
 
-    node.succeeds(&words("sink set s --on-stale alert --tables d.quiet"));
+    node.succeeds(&words("sinks set s --on-stale alert --tables d.quiet"));
     stage.run(&["TRUNCATE d.quiet", "TRUNCATE d.altered"]);
     wait_delivered(node, "s");
     assert_eq!(stale(node), "d.quiet truncated");
-    node.refuses(&words("sink ack s --tables d.typo"), "No stale table");
-    let acknowledged = node.succeeds(&words("sink ack s --tables d.quiet,d.typo"));
+    node.refuses(&words("sinks ack s --tables d.typo"), "No stale table");
+    let acknowledged = node.succeeds(&words("sinks ack s --tables d.quiet,d.typo"));
     assert!(acknowledged.contains("d.quiet in sink"), "{acknowledged}");
     assert_eq!(stale(node), "");
 }
@@ -212,13 +214,13 @@ fn markers_enclose_masked_rows_in_every_partition_once_a_failed_snapshot_resumes
     let key = stage.scratch.path().join("mask.key");
     fs::write(&key, "sesame\n").expect("written");
     node.succeeds(&words(&format!(
-        "sink add s --kafka {brokers} --topic-prefix {topic} --tables d.t --markers --on-stale resnapshot \
+        "sinks add s --kafka {brokers} --topic-prefix {topic} --tables d.t --markers --on-stale resnapshot \
          --include-columns d.t.id,d.t.v --mask-columns d.t.v --mask-key-file {}",
         key.display()
     )));
     stage.run(&["TRUNCATE d.t"]);
     node.wait_output(&["status"], "lacks the SELECT privilege");
-    assert!(node.succeeds(&words("sink ack s")).contains("--cancel"));
+    assert!(node.succeeds(&words("sinks ack s")).contains("--cancel"));
     stage.run(&["TRUNCATE d.t"]);
     stage.run(&["INSERT INTO d.t (id, v) VALUES (1, 'private'), (2, 'private')"]);
     wait::until("live changes arrive", || {
@@ -266,7 +268,7 @@ fn snapshot_tells_four_byte_members_of_a_key_apart() {
         let consumer = Consumer::start(&stage);
         let node = stage.node();
         node.succeeds(&words(&format!(
-            "sink add s --tables d.* --snapshot {}",
+            "sinks add s --tables d.* --snapshot {}",
             consumer.options
         )));
         wait::until("the snapshot is complete", || {
@@ -289,7 +291,7 @@ fn cascade_that_passed_without_a_schema_history_is_reported_once_there_is_one() 
     let node = stage.node();
     let consumer = Consumer::start(&stage);
     node.succeeds(&words("schema remove"));
-    let added = node.succeeds(&words(&format!("sink add s {}", consumer.options)));
+    let added = node.succeeds(&words(&format!("sinks add s {}", consumer.options)));
     assert!(added.contains("cascades go unnoticed"), "{added}");
     stage.run(&[
         "CREATE DATABASE d",
@@ -299,7 +301,7 @@ fn cascade_that_passed_without_a_schema_history_is_reported_once_there_is_one() 
         "DELETE FROM d.t WHERE id = 1",
     ]);
     wait_delivered(node, "s");
-    node.succeeds(&words("sink set s --batch-size 5"));
+    node.succeeds(&words("sinks set s --batch-size 5"));
     node.succeeds(&words("schema snapshot"));
     wait::until("the table is stale", || {
         (stale(node) == "d.t cascade").then_some(())

@@ -151,7 +151,7 @@ fn migrate_at_random(version: Version, seed: u64, has_kafka: bool) {
     }
     for (name, options) in &sinks {
         let common = "--tables d.* --snapshot --on-stale resnapshot --resnapshot-interval 1s";
-        run(&stage, &format!("sink add {name} {common} {options}"));
+        run(&stage, &format!("sinks add {name} {common} {options}"));
     }
     let (mut table, mut secret) = ("users".to_owned(), "email".to_owned());
     let mut migrations = [REVEALING; 2].concat();
@@ -187,12 +187,12 @@ fn migrate_at_random(version: Version, seed: u64, has_kafka: bool) {
     );
     for (name, _) in sinks {
         wait_delivered(node, name);
-        run(&stage, &format!("sink pause {name}"));
-        node.wait_output(&["sink", "show", name], "paused");
-        run(&stage, &format!("sink reset {name} --snapshot --yes"));
-        run(&stage, &format!("sink resume {name}"));
+        run(&stage, &format!("sinks pause {name}"));
+        node.wait_output(&["sinks", "show", name], "paused");
+        run(&stage, &format!("sinks reset {name} --snapshot --yes"));
+        run(&stage, &format!("sinks resume {name}"));
         wait_delivered(node, name);
-        sent += &run(&stage, &format!("sink show {name}"));
+        sent += &run(&stage, &format!("sinks show {name}"));
     }
     assert!(sent.contains("renamed, copied or computed from"), "{sent}");
     sent += &(run(&stage, "status --json")
@@ -262,7 +262,9 @@ fn check_marks(version: Version) {
     let (address, receiver) = listen(VecDeque::new());
     run(
         &stage,
-        &format!("sink add s --url http://{address}/ --tables d.* --skip-shadow-tables --snapshot"),
+        &format!(
+            "sinks add s --url http://{address}/ --tables d.* --skip-shadow-tables --snapshot"
+        ),
     );
     wait_delivered(stage.node(), "s");
     let copy = |table: &str| {
@@ -290,7 +292,7 @@ fn check_marks(version: Version) {
     );
     wait_delivered(stage.node(), "s");
 
-    let shown: Value = serde_json::from_str(&run(&stage, "sink show s --json")).expect("JSON");
+    let shown: Value = serde_json::from_str(&run(&stage, "sinks show s --json")).expect("JSON");
     let tables = shown["tables"].as_array().expect("a list").iter();
     let stale = BTreeSet::from_iter(
         tables
@@ -312,7 +314,7 @@ fn check_marks(version: Version) {
     );
     stage
         .node()
-        .wait_output(&["sink", "show", "s"], "d.t0: stale");
+        .wait_output(&["sinks", "show", "s"], "d.t0: stale");
 }
 
 #[test]
@@ -331,10 +333,10 @@ fn slow_snapshot_does_not_use_a_key_that_only_the_query_server_has() {
     let (address, _) = listen(VecDeque::new());
     run(
         &stage,
-        &format!("sink add s --url http://{address}/ --tables d.stock --snapshot"),
+        &format!("sinks add s --url http://{address}/ --tables d.stock --snapshot"),
     );
     stage.node().wait_output(
-        &["sink", "show", "s"],
+        &["sinks", "show", "s"],
         "another primary key on the query server",
     );
 }

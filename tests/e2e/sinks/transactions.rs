@@ -36,7 +36,10 @@ fn late_requests_neither_reorder_nor_repeat_nor_lose_a_change() {
     let through = |last| values_through(&broker, "s.d.t", last).join(" ");
     run(
         &stage,
-        &format!("sink add s --kafka {} --compression none", broker.address()),
+        &format!(
+            "sinks add s --kafka {} --compression none",
+            broker.address()
+        ),
     );
 
     // By default, a dead producer's request is rejected, whatever the consumer's isolation level.
@@ -49,7 +52,7 @@ fn late_requests_neither_reorder_nor_repeat_nor_lose_a_change() {
 
     // A transaction commits after its node has died.
     wait_delivered(stage.node(), "s");
-    run(&stage, "sink set s --delivery exactly-once");
+    run(&stage, "sinks set s --delivery exactly-once");
     write(&stage, "a");
     through("a");
     let commit = relay.catch(Trap::Commit, || write(&stage, "b"));
@@ -74,8 +77,8 @@ fn refused_first_request_is_repeated_although_the_broker_accepts_the_next() {
     let broker = Broker::behind_proxy(&stage.scratch, port, relay.port, &[]);
     for (topic, options, expected) in [
         ("d.once", "--delivery exactly-once", "a b"),
-        ("d.fenced", "--fencing true", "a b"),
-        ("d.unfenced", "--fencing false", "b a b"),
+        ("d.fenced", "--fencing=true", "a b"),
+        ("d.unfenced", "--fencing=false", "b a b"),
     ] {
         stage.run(&[&format!("CREATE TABLE {topic} LIKE d.t")]);
         broker.create_topic(topic, 1, &[]);
@@ -83,7 +86,7 @@ fn refused_first_request_is_repeated_although_the_broker_accepts_the_next() {
         run(
             &stage,
             &format!(
-                "sink add {name} --kafka {} --tables {topic} --topic {topic} --ddl false {options} \
+                "sinks add {name} --kafka {} --tables {topic} --topic {topic} --ddl=false {options} \
                  --producer-property batch.num.messages=1",
                 broker.address()
             ),
@@ -106,7 +109,7 @@ fn lost_position_topic_stops_a_sink_only_if_a_commit_is_in_doubt() {
     run(
         &stage,
         &format!(
-            "sink add {name} --kafka {} --delivery exactly-once",
+            "sinks add {name} --kafka {} --delivery exactly-once",
             broker.address()
         ),
     );
@@ -119,11 +122,11 @@ fn lost_position_topic_stops_a_sink_only_if_a_commit_is_in_doubt() {
 
     stage
         .node()
-        .refuses(&["sink", "reset", &name, "--snapshot"], "Pause the sink");
-    run(&stage, &format!("sink pause {name}"));
+        .refuses(&["sinks", "reset", &name, "--snapshot"], "Pause the sink");
+    run(&stage, &format!("sinks pause {name}"));
     write(&stage, "b");
     broker.delete_topic(&positions);
-    run(&stage, &format!("sink resume {name}"));
+    run(&stage, &format!("sinks resume {name}"));
     assert_eq!(through("b"), "a b");
     wait_delivered(stage.node(), &name);
 
@@ -131,7 +134,7 @@ fn lost_position_topic_stops_a_sink_only_if_a_commit_is_in_doubt() {
     write(&stage, "c");
     let error = stage
         .node()
-        .wait_output(&words("sink list"), "cannot tell which changes");
+        .wait_output(&words("sinks list"), "cannot tell which changes");
     run(&stage, remedy(&error));
     assert_eq!(through("c"), "a b c");
 }
@@ -146,7 +149,7 @@ fn two_clusters_with_the_same_sink_name_keep_their_own_producer_and_position() {
         run(
             stage,
             &format!(
-                "sink add {name} --kafka {} --delivery exactly-once",
+                "sinks add {name} --kafka {} --delivery exactly-once",
                 broker.address()
             ),
         );
@@ -183,7 +186,7 @@ fn slow_sinks_find_their_topics_while_a_broker_is_down() {
         run(
             &stage,
             &format!(
-                "sink add {name} --kafka {} --topic shared",
+                "sinks add {name} --kafka {} --topic shared",
                 brokers.address()
             ),
         );
@@ -236,7 +239,7 @@ fn slow_each_change_arrives_once_through_faults_of_nodes_brokers_and_the_source(
             &[Operation::Write, Operation::Create],
         );
         set.follower().succeeds(&words(&format!(
-            "sink add {name} --kafka {} --ssl-ca {} --sasl-mechanism SCRAM-SHA-512 --user alice \
+            "sinks add {name} --kafka {} --ssl-ca {} --sasl-mechanism SCRAM-SHA-512 --user alice \
              --password-file {} --tables k.* --create-topics --partitions 3 --after {start} {options}",
             brokers.sasl(),
             brokers.ca().display(),
@@ -296,11 +299,11 @@ fn slow_each_change_arrives_once_through_faults_of_nodes_brokers_and_the_source(
     brokers.kill(0);
     add(&set, &brokers, "strict", "--topic strict");
     set.follower()
-        .wait_output(&words("sink show strict"), "min.insync.replicas");
+        .wait_output(&words("sinks show strict"), "min.insync.replicas");
     set.follower()
-        .succeeds(&words("sink set strict --fencing false"));
+        .succeeds(&words("sinks set strict --fencing=false"));
     set.follower().wait_output(
-        &words("sink show strict"),
+        &words("sinks show strict"),
         "error: Broker: Not enough in-sync replicas",
     );
 }

@@ -111,26 +111,26 @@ fn snapshot_gets_past_a_timeout_and_a_rejected_row_and_headers_stay_secret() {
     let headers = stage.scratch.path().join("headers");
     fs::write(&headers, "X-Tenant: 7\r\n").expect("written");
     node.succeeds(&words(&format!(
-        "sink add w --url http://{address}/s3cret --tables d.t --snapshot --timeout 1s --batch-size 8 \
+        "sinks add w --url http://{address}/s3cret --tables d.t --snapshot --timeout 1s --batch-size 8 \
          --header X-Key:s3cret-token --header @{}",
         headers.display()
     )));
-    let shown = node.wait_output(&words("sink show w"), "`kingbus sinks skip w`");
+    let shown = node.wait_output(&words("sinks show w"), "`kingbus sinks skip w`");
     assert!(
         shown.contains("422 (v is 'bad', (hidden) (hidden) HTTP/1.1)"),
         "{shown}"
     );
     assert!(!(shown + &node.log()).contains("s3cret"));
     node.refuses(
-        &words("sink set w --url http://127.0.0.1:1/"),
+        &words("sinks set w --url http://127.0.0.1:1/"),
         "never sent to another address",
     );
-    node.succeeds(&words("sink skip w"));
+    node.succeeds(&words("sinks skip w"));
     wait_delivered(node, "w");
     let replicas = node.status().expect("a status")["replicas"].to_string();
     assert!(!replicas.contains("sink"), "{replicas}");
     node.wait_output(
-        &words("sink show w"),
+        &words("sinks show w"),
         "d.t: stale because the destination rejected a row",
     );
     let Receiver {
@@ -167,7 +167,7 @@ fn signed_batches_are_retried_and_outlive_a_frozen_node() {
     };
     let churn = Churn::start(vec![stage.source.port()]);
     let added = stage.node().succeeds(&words(&format!(
-        "sink add w --url http://{address}/hook?t0ken --tables k.* --snapshot"
+        "sinks add w --url http://{address}/hook?t0ken --tables k.* --snapshot"
     )));
     let secret = *words(&added).last().expect("a secret");
     wait_requests(20);
@@ -180,10 +180,10 @@ fn signed_batches_are_retried_and_outlive_a_frozen_node() {
     stage.catch_up();
     let node = &stage.cluster.nodes[stage.cluster.leader()];
     wait_delivered(node, "w");
-    node.succeeds(&words("sink pause w"));
-    let shown = node.wait_output(&words("sink show w"), "paused") + &node.succeeds(&["events"]);
+    node.succeeds(&words("sinks pause w"));
+    let shown = node.wait_output(&words("sinks show w"), "paused") + &node.succeeds(&["events"]);
     stage.run(&["DELETE FROM k.bytes"]);
-    node.succeeds(&words("sink resume w"));
+    node.succeeds(&words("sinks resume w"));
     wait::until("the copy is right", || {
         let copy = Copy::of(&lines(&receiver.lock().expect("no panic").accepted));
         copy.differences(&stage.source).is_empty().then_some(())

@@ -55,7 +55,7 @@ fn slow_named_stream_has_spares_and_checks_its_servers() {
         cluster.nodes[0].command(&line.split(' ').collect::<Vec<_>>(), Some(REPL))
     };
     wait::until("the stream exists", || {
-        configure("stream create shard", &source).1.then_some(())
+        configure("streams add shard", &source).1.then_some(())
     });
     source.run(&[INSERT]);
     let (output, succeeded) = configure("candidates add --stream shard", &other);

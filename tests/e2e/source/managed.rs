@@ -160,7 +160,7 @@ fn slow_sink_and_snapshot_use_a_filtered_replica() {
 
     let broker = kafka::Broker::start(&stage.scratch, &[]);
     node.succeeds(&words(&format!(
-        "sink add s --kafka {} --create-topics",
+        "sinks add s --kafka {} --create-topics",
         broker.address()
     )));
     stage.run(HEARTBEATS);
@@ -169,9 +169,9 @@ fn slow_sink_and_snapshot_use_a_filtered_replica() {
         (broker.records("s.shop.").len() >= 2).then_some(())
     });
     assert_eq!(broker.records("s").len(), 2);
-    assert!(!node.succeeds(&words("sink show s")).contains("statement"));
+    assert!(!node.succeeds(&words("sinks show s")).contains("statement"));
     stage.run(MIXED);
-    node.wait_output(&words("sink show s"), "statement");
+    node.wait_output(&words("sinks show s"), "statement");
 }
 
 #[test]

@@ -152,7 +152,7 @@ fn switchover_works(version: Version) {
     }
     for next in [1, 0] {
         set.wait_ready(next);
-        set.source(&["switch", &set.address(next), "--attach-old-source"]);
+        set.succeeds(&["switchover", &set.address(next), "--attach-old-source"]);
         set.wait_source(next);
     }
 }

@@ -200,7 +200,7 @@ fn cli_sets_shows_and_stops_a_source_without_leaking_the_password() {
         seen.push_str(&text);
     }
     assert!(seen.contains(&port), "{seen}");
-    let (text, ok) = cluster.nodes[0].command(&["source", "stop"], None);
+    let (text, ok) = cluster.nodes[0].command(&["source", "unset"], None);
     assert!(ok, "{text}");
     cluster.wait_source("none");
     seen.push_str(&cluster.admin("GET", "/source", "").expect("an answer").body);

@@ -253,7 +253,7 @@ fn slow_purge_frees_a_nearly_full_disk() {
         cluster.nodes[0].text("/disk/state").as_deref() == Some("nearly full")
             && cluster.nodes[0].text("/executed") != Some(source.executed())
     });
-    cluster.nodes[0].eventually(&["purge", "--to", &newest]);
+    cluster.nodes[0].eventually(&["purge", "--before", &newest]);
     cluster.wait_executed(&source.executed());
     wait_disk(&cluster, "space is available again", |state| state == "ok");
 }

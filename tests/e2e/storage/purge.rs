@@ -50,7 +50,7 @@ fn a_replica_gets_the_purged_gtids_error_and_a_lagging_node_catches_up() {
 
     stage.cluster.wait_executed(&stage.source.executed());
     let node = &stage.cluster.nodes[(away + 1) % 3];
-    let (text, done) = node.command(&["purge", "--to", "nosuch.000001"], None);
+    let (text, done) = node.command(&["purge", "--before", "nosuch.000001"], None);
     assert!(
         !done && text.contains("binlog file nosuch.000001 does not exist"),
         "{text}"
@@ -59,7 +59,10 @@ fn a_replica_gets_the_purged_gtids_error_and_a_lagging_node_catches_up() {
         let (text, done) = node.command(&[arguments, &["--dry-run"]].concat(), None);
         assert!(done && text.contains(expected), "{arguments:?}: {text}");
     };
-    dry_run(&["purge", "--to", &newest], &format!("GTIDs {purged}\n"));
+    dry_run(
+        &["purge", "--before", &newest],
+        &format!("GTIDs {purged}\n"),
+    );
     dry_run(&["purge", "--before", "now"], "Deletes 20 files");
     dry_run(&["retention", "set", "--size", "1B"], "Deletes 20 files");
     dry_run(&["retention", "set", "--age", "7d"], "Deletes no binlog");
@@ -73,7 +76,7 @@ fn a_replica_gets_the_purged_gtids_error_and_a_lagging_node_catches_up() {
     assert_eq!(status["retention_agreed"], false);
     assert_eq!(status["members"].as_array().map(Vec::len), Some(3));
 
-    node.eventually(&["purge", "--to", &newest]);
+    node.eventually(&["purge", "--before", &newest]);
     wait::until("the node has purged", || {
         node.text("/purged").filter(|set| *set == purged)
     });
@@ -168,9 +171,9 @@ fn slow_alert_names_the_reader_that_pins_old_binlog() {
         stage.source.run(&[&insert, "FLUSH BINARY LOGS"]);
     }
     wait_same_executed(&stage.source, &stage.replica);
-    let (text, done) = node.command(&["purge", "--to", "now"], None);
+    let (text, done) = node.command(&["purge", "--before", "now"], None);
     assert!(!done && text.contains("(replica repl@"), "{text}");
-    let set = ["retention", "set", "--age", "1s", "--held-age", "1h"];
+    let set = ["retention", "set", "--age", "1s", "--grace-age", "1h"];
     let (text, done) = node.command(&set, None);
     assert!(done, "{text}");
     let text = alerts::wait_raised(&stage.scratch, node, "purge-hindered");

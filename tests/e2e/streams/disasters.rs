@@ -90,7 +90,7 @@ fn start_source(scratch: &Scratch, node: &Node, name: &str, nodes: &str) -> Serv
     ]);
     run(
         node,
-        &format!("stream create {name} --nodes {nodes} {}", login(&source)),
+        &format!("streams add {name} --nodes {nodes} {}", login(&source)),
     );
     source
 }
@@ -187,7 +187,7 @@ fn one_run_recovers_the_streams_on_all_survivors() {
 fn slow_survivor_with_a_later_history_is_kept_out() {
     let scratch = Scratch::new("fleet-diverged");
     let mut cluster = Cluster::start(&scratch, 3);
-    run(&cluster.nodes[0], "stream create a --nodes 1");
+    run(&cluster.nodes[0], "streams add a --nodes 1");
     cluster.nodes[0].stop();
     let source = cluster.nodes[1].add_scripted("b", json!({ "nodes": [2] }));
     source.commit();
@@ -227,7 +227,7 @@ fn archive_alone_restores_the_streams() {
     cluster.bootstrap();
     let node = &mut cluster.nodes[0];
     let [_, logs, shop] = [("shop", 1), ("logs", 2), ("shop", 3)].map(|(name, id)| {
-        attempt(node, &format!("stream delete {name} --yes"));
+        attempt(node, &format!("streams remove {name} --yes"));
         let source = node.add_scripted(name, json!({}));
         source.write(2);
         wait_archived(node, &format!("{name}-{id}"), &source.executed());
@@ -263,8 +263,8 @@ fn archive_alone_restores_the_streams() {
     );
     // New streams stay out of the old directories, and an empty one gives way to its archive.
     node.start();
-    run(node, "stream create new");
-    run(node, "stream create logs");
+    run(node, "streams add new");
+    run(node, "streams add logs");
     wait_copies(node, &["logs.5.1", "new.4.1"]);
     node.stop();
     offline(
@@ -411,7 +411,7 @@ fn slow_drill_after_a_total_loss() {
     for (id, (name, source)) in (1..).zip(&sources) {
         run(
             &cluster.nodes[0],
-            &format!("stream move {name} --nodes 3,4,5"),
+            &format!("streams move {name} --nodes 3,4,5"),
         );
         source.run(&["FLUSH BINARY LOGS", INSERT]);
         wait_archived(
@@ -479,7 +479,7 @@ fn slow_forgotten_node_is_added_with_its_stream() {
 fn slow_stream_starts_although_a_founder_has_died() {
     let scratch = Scratch::new("founder");
     let mut cluster = Cluster::start(&scratch, 3);
-    run(&cluster.nodes[0], "stream create first");
+    run(&cluster.nodes[0], "streams add first");
     cluster.nodes[2].stop();
     let source = cluster.nodes[0].add_scripted("a", json!({}));
     source.write(1);
@@ -487,7 +487,7 @@ fn slow_stream_starts_although_a_founder_has_died() {
     cluster.nodes[2].start();
     wait_placed(&cluster.nodes[0], "a", &[1, 2, 3]);
     let line = format!(
-        "stream create b --nodes 2 --host localhost --port {} --user repl",
+        "streams add b --nodes 2 --host localhost --port {} --user repl",
         source.settings()["port"]
     );
     refused(&cluster.nodes[0], &line, "was not created");

@@ -20,7 +20,7 @@ fn slow_mysql_replica_ignores_a_mariadb_greeting_and_a_connector_is_refused() {
         run(
             node,
             &format!(
-                "stream create {name} --host 127.0.0.1:{} --user {REPL}",
+                "streams add {name} --host 127.0.0.1:{} --user {REPL}",
                 server.port()
             ),
         );

@@ -25,8 +25,8 @@ fn next_request_knows_which_stream_has_a_source() {
     let mut cluster = Cluster::prepare(&scratch, 3, false);
     cluster.bootstrap();
     let node = &cluster.nodes[0];
-    run(node, "stream create a");
-    run(node, "stream create b");
+    run(node, "streams add a");
+    run(node, "streams add b");
     let source = json!({"host": "127.0.0.1", "port": ports::free(), "user": "u", "password": "p"});
     let set = |name: &str| {
         let path = format!("/v1/streams/{name}/unversioned/source?force=true");
@@ -136,24 +136,24 @@ fn no_byte_account_or_token_crosses_streams() {
     );
     refused(
         node,
-        &format!("stream create c --host 127.0.0.1 {taken}"),
+        &format!("streams add c --host 127.0.0.1 {taken}"),
         "source of stream 'a'",
     );
     refused(
         node,
-        &format!("stream create c --host localhost {taken}"),
+        &format!("streams add c --host localhost {taken}"),
         "was not created",
     );
     run(
         node,
-        &format!("stream create c --no-wait --host localhost {taken}"),
+        &format!("streams add c --wait=false --host localhost {taken}"),
     );
     node.wait_output(&["status", "--stream", "c"], "source of stream 'a'");
     node.wait_output(&["users", "list"], "without --stream");
-    refused(node, "stream create a", "already exists");
-    refused(node, "stream create ../a", "not a valid stream name");
+    refused(node, "streams add a", "already exists");
+    refused(node, "streams add ../a", "not a valid stream name");
     refused(node, "status --stream d", "no stream 'd'");
-    refused(node, "stream delete b", "will block");
+    refused(node, "streams remove b", "will block");
 
     configure(node, "[replicas]", "all_streams = false");
     node.reload();
@@ -162,8 +162,8 @@ fn no_byte_account_or_token_crosses_streams() {
             .contains("1045")
             .then_some(())
     });
-    run(node, "stream delete b --yes");
-    run(node, "stream create b");
+    run(node, "streams remove b --yes");
+    run(node, "streams add b");
     wait_copies(node, &["a.1.1", "b.5.1", "c.4.1"]);
     node.wait_stream_executed("b", "");
     assert!(in_b.ping().is_err() && in_a.ping().is_ok());
@@ -185,7 +185,7 @@ fn quota_and_corruption_stop_only_their_own_stream() {
     a.write(1);
     b.commit();
     assert!(!a.is_acknowledged(seconds(1)));
-    run(node, "stream set a --quota unlimited");
+    run(node, "streams set a --quota unlimited");
     a.commit();
 
     node.stop();
@@ -217,7 +217,7 @@ fn quota_and_corruption_stop_only_their_own_stream() {
         .iter()
         .for_each(|name| fs::remove_dir_all(data.join(name)).expect("it exists"));
     node.start();
-    run(node, "stream delete a --yes");
+    run(node, "streams remove a --yes");
     wait_copies(node, &["b.2.1"]);
     b.commit();
 }
@@ -227,7 +227,7 @@ fn web_ui_starts_with_the_overview() {
     let scratch = Scratch::new("streams-ui");
     let cluster = Cluster::start(&scratch, 1);
     let node = &cluster.nodes[0];
-    run(node, "stream create a");
-    run(node, "stream create b");
+    run(node, "streams add a");
+    run(node, "streams add b");
     browser::play("streams", node.admin(), &json!({}));
 }

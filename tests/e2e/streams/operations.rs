@@ -62,7 +62,7 @@ fn slow_rolling_restart_halts_before_it_stops_a_stream() {
     refused(second, "members ok-to-stop --best-effort", "a: 1 of 3");
     refused(third, "upgrade check", "a: 1 of 3");
 
-    run(first, "stream rebuild a --node 1");
+    run(first, "streams rebuild a --node 1");
     run(first, "health");
     run(second, "members ok-to-stop --wait 1min");
     second.stop();
@@ -102,7 +102,7 @@ fn commands_cover_streams_that_the_node_does_not_store() {
     });
     assert!(run(first, "verify --all-streams").contains("Stream 'near'"));
     assert!(
-        run(first, "stream move near --nodes 1 --dry-run").contains("other copies are deleted")
+        run(first, "streams move near --nodes 1 --dry-run").contains("other copies are deleted")
     );
 
     let without_retention = || {
@@ -158,10 +158,10 @@ fn slow_mistaken_placement_on_a_dead_node_is_a_partial_job() {
     let mut cluster = Cluster::start(&scratch, 3);
     let leader = cluster.leader();
     let dead = (leader + 1) % 3;
-    run(&cluster.nodes[leader], "stream create a");
+    run(&cluster.nodes[leader], "streams add a");
     cluster.nodes[dead].kill();
     let output = scratch.path().join("output");
-    let arguments = ["stream", "create", "b", "--nodes", &(dead + 1).to_string()];
+    let arguments = ["streams", "add", "b", "--nodes", &(dead + 1).to_string()];
     let mut command = cluster.nodes[leader].spawn(&arguments, &output);
     let status = wait::until("the command ends", || command.ended());
     assert_eq!(status.code(), Some(3), "{:?}", fs::read_to_string(output));
@@ -177,9 +177,9 @@ fn slow_mistaken_name_uuid_and_address_are_reported() {
     let [first, second, _] = &cluster.nodes[..] else {
         unreachable!()
     };
-    assert!(!run(first, "stream create a").contains("was deleted"));
-    run(first, "stream delete a --yes");
-    assert!(run(first, "stream create a").contains("was deleted"));
+    assert!(!run(first, "streams add a").contains("was deleted"));
+    run(first, "streams remove a --yes");
+    assert!(run(first, "streams add a").contains("was deleted"));
 
     let address = first.text("/members/1/address").expect("a member");
     run(

@@ -35,10 +35,10 @@ fn stream_follows_zones_moves_and_drains() {
     assert!(
         seen_by(second.port(), "repl@a").contains(&format!("node 3 (127.0.0.1:{})", third.port()))
     );
-    refused(first, "stream move a --nodes 1,2", "3 or 5");
-    refused(first, "stream move a --nodes 1,2,9", "cluster.id = 9");
+    refused(first, "streams move a --nodes 1,2", "3 or 5");
+    refused(first, "streams move a --nodes 1,2,9", "cluster.id = 9");
 
-    run(first, "stream move a --nodes 1,2,3");
+    run(first, "streams move a --nodes 1,2,3");
     wait_copies(fourth, &[]);
     first.wait_overview("the zone is reported", |all| {
         all.alerts
@@ -81,7 +81,7 @@ fn slow_recovery_restores_a_stream_from_its_last_copy() {
         ),
     );
     cluster.start_all();
-    run(&cluster.nodes[0], "stream rebuild a --node 2");
+    run(&cluster.nodes[0], "streams rebuild a --node 2");
     source.commit();
     cluster
         .nodes
@@ -100,23 +100,23 @@ fn only_copy_on_a_dead_node_is_protected_during_a_move() {
     source.commit();
     first.wait_streams();
     first.wait_stream_executed("a", &source.executed());
-    run(first, "stream move a --nodes 3");
+    run(first, "streams move a --nodes 3");
     third.kill();
     first.wait_overview("the node is reported", |all| {
         all.nodes
             .iter()
             .any(|node| node.node == 3 && !node.reachable)
     });
-    let text = run(first, "stream move a --nodes 1,2,3 --no-wait");
+    let text = run(first, "streams move a --nodes 1,2,3 --wait=false");
     assert!(text.contains("node 3 is unreachable"), "{text}");
     refused(first, "members remove 3", "may need node 3");
-    run(first, "stream move a --nodes 1 --no-wait");
+    run(first, "streams move a --nodes 1 --wait=false");
     refused(
         first,
-        "stream rebuild a --node 3",
+        "streams rebuild a --node 3",
         "may still need that copy",
     );
-    refused(first, "stream delete a", "all nodes: an unknown amount");
+    refused(first, "streams remove a", "all nodes: an unknown amount");
     third.start();
     first.wait_streams();
     first.wait_stream_executed("a", &source.executed());

@@ -26,7 +26,7 @@ fn configuring_it_again_ends_the_pause_of_passthrough_logins() {
     let password = format!("--password-file {}", file.display());
     let server = format!("--host 127.0.0.1 --port {}", source.port());
     let configure = format!("query-server set {server} --user reader {password} --stream shop");
-    run(node, &format!("stream create shop {server} --user repl"));
+    run(node, &format!("streams add shop {server} --user repl"));
     run(
         node,
         &format!("users add own {password} --privileges query --stream shop"),

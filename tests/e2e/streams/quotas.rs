@@ -42,12 +42,12 @@ fn quota_warns_first_and_then_shows_the_stall_on_every_node() {
             .contains("too large for the quota")
     );
 
-    let set_quota = "stream set a --quota 1MB";
+    let set_quota = "streams set a --quota 1MB";
     assert!(!run(first, set_quota).contains("pauses ingest"));
     source.write(100);
     wait_text(first, set_quota, "pauses ingest");
     for node in &cluster.nodes {
-        node.wait_output(&["stream", "list"], "stalled");
+        node.wait_output(&["streams", "list"], "stalled");
         node.wait_output(&["status", "--stream", "a"], "has reached its quota");
         wait::until("SQL shows the stall", || {
             let row: Row = log_in(node.port(), "repl@a")
@@ -58,9 +58,9 @@ fn quota_warns_first_and_then_shows_the_stall_on_every_node() {
         });
     }
     browser::play("stalledStream", first.admin(), &json!({}));
-    assert!(run(first, "stream set a --quota 1GB").contains("No retention size"));
+    assert!(run(first, "streams set a --quota 1GB").contains("No retention size"));
     source.commit();
-    first.wait_output(&["stream", "list"], "streaming");
+    first.wait_output(&["streams", "list"], "streaming");
     run(first, "failover enable --after 1h --stream a");
     first.wait_overview("the missing candidate is shown", |all| {
         all.streams[0].failover == Some(FailoverReadiness::Blocked)

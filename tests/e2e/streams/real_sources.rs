@@ -38,7 +38,7 @@ fn slow_three_versions_beside_a_hundred_scripted_sources() {
             run(
                 &cluster.nodes[0],
                 &format!(
-                    "stream create db{n} --host 127.0.0.1 --port {} --user repl",
+                    "streams add db{n} --host 127.0.0.1 --port {} --user repl",
                     source.port()
                 ),
             );

@@ -42,8 +42,8 @@ fn slow_forgotten_survivor_with_a_newer_log_keeps_its_stream() {
     let source = first.add_scripted("a", json!({ "nodes": [2] }));
     first.wait_streams();
     first.stop();
-    run(second, "stream set a --quota 1GB");
-    run(second, "stream set a --quota 2GB");
+    run(second, "streams set a --quota 1GB");
+    run(second, "streams set a --quota 2GB");
     second.stop();
     third.kill();
     force(first, "", false);
@@ -53,7 +53,7 @@ fn slow_forgotten_survivor_with_a_newer_log_keeps_its_stream() {
     discard_default(second);
     first.start();
     second.start();
-    run(second, "stream create b --nodes 2");
+    run(second, "streams add b --nodes 2");
     source.write(1);
     second.wait_stream_executed("a", &source.executed());
 }
@@ -98,12 +98,12 @@ fn split_and_merge(name: &str, are_named: bool) {
     second.start();
     if !are_named {
         run(first, &format!("members add 2 {address}"));
-        assert!(run(first, "stream rebuild a --node 2").contains("Node 3 is no longer a member"));
+        assert!(run(first, "streams rebuild a --node 2").contains("Node 3 is no longer a member"));
         wait_copies(second, &["a.1.1002", "b.2.2"]);
         run(first, "source resume --stream a");
     }
-    run(second, "stream create c --nodes 2");
-    wait_text(first, "stream list", "\nc ");
+    run(second, "streams add c --nodes 2");
+    wait_text(first, "streams list", "\nc ");
     for (name, source) in &sources {
         source.write(1);
         second.wait_stream_executed(name, &source.executed());
@@ -143,7 +143,7 @@ fn slow_lost_node_that_runs_raises_no_critical_alert() {
             "{text}"
         );
     }
-    refused(first, "stream rebuild a --node 2", "no longer a member");
+    refused(first, "streams rebuild a --node 2", "no longer a member");
 }
 
 /// Starts four nodes, with the stream `b` on these nodes.
@@ -255,10 +255,10 @@ fn slow_failed_creation_leaves_no_misleading_advice() {
     let mut cluster = archiving(&scratch, 1, &scratch.directory("archive"));
     cluster.bootstrap();
     let node = &cluster.nodes[0];
-    run(node, "stream create a");
+    run(node, "streams add a");
     let source = Server::start_version(&scratch, "source", Version::V8_4, &[]);
     let line = format!(
-        "stream create b --host 127.0.0.1 --port {} --user root",
+        "streams add b --host 127.0.0.1 --port {} --user root",
         source.port()
     );
     for _ in 0..2 {

@@ -22,7 +22,7 @@ fn deleted_stream_closes_its_files_while_a_sink_awaits_a_response() {
     let port = source.port();
     run(
         node,
-        &format!("stream create a --host 127.0.0.1 --port {port} --user repl"),
+        &format!("streams add a --host 127.0.0.1 --port {port} --user repl"),
     );
     node.wait_stream_executed("a", &source.executed());
     let webhook = TcpListener::bind("127.0.0.1:0").expect("a port");
@@ -30,12 +30,12 @@ fn deleted_stream_closes_its_files_while_a_sink_awaits_a_response() {
     let address = webhook.local_addr().expect("an address");
     run(
         node,
-        &format!("sink add s --stream a --url http://{address}/"),
+        &format!("sinks add s --stream a --url http://{address}/"),
     );
     source.run(&["INSERT INTO d.t VALUES (1)"]);
     let _unanswered = wait::until("a request arrives", || webhook.accept().ok());
 
-    run(node, "stream delete a --yes");
+    run(node, "streams remove a --yes");
     let descriptors = format!("/proc/{}/fd", node.process().id());
     wait::until("the stream's files are closed", || {
         let entries = fs::read_dir(&descriptors).ok()?.flatten();
@@ -58,13 +58,13 @@ fn sink_that_cannot_start_is_retried_with_a_backoff() {
     let source = node.add_scripted("a", json!({}));
     source.commit();
     let url = format!("https://127.0.0.1:{}/", node.admin());
-    run(node, &format!("sink add s --stream a --url {url}"));
-    run(node, "sink pause s --stream a");
+    run(node, &format!("sinks add s --stream a --url {url}"));
+    run(node, "sinks pause s --stream a");
 
     // Without CA certificates, no HTTPS client can be created.
     fs::write(ca, "").expect("written");
     let began = Instant::now();
-    run(node, "sink resume s --stream a");
+    run(node, "sinks resume s --stream a");
     wait::until("it has failed four times", || {
         let response = node.request("GET", "/v1/streams/a/status", "")?;
         let status: Value = serde_json::from_str(&response.body).ok()?;

@@ -22,7 +22,7 @@ fn alias_of_a_taken_source_is_refused_and_a_forced_one_can_be_reverted() {
         source.semi_sync_on();
         run(
             node,
-            &format!("stream create {name} {}", options("127.0.0.1", &source)),
+            &format!("streams add {name} {}", options("127.0.0.1", &source)),
         );
         source
     });

@@ -199,15 +199,10 @@ impl Round {
         }
     }
 
-    /// Runs `kingbus source switch`, which may fail.
+    /// Runs `kingbus switchover`, which may fail.
     fn switch(&self, set: &mut ReplicaSet, target: usize, outage: Option<(Outage, usize)>) {
         let output = set.scratch.path().join("switch.log");
-        let arguments = [
-            "source",
-            "switch",
-            &set.address(target),
-            "--attach-old-source",
-        ];
+        let arguments = ["switchover", &set.address(target), "--attach-old-source"];
         let mut command = set.follower().spawn(&arguments, &output);
         self.wait_step(set, |_| command.ended().is_some());
         if let Some((outage, victim)) = outage {

@@ -37,8 +37,9 @@ fn no_fault_loses_a_commit_or_allows_two_writers() {
         ..Layout::PAIR
     };
     let mut set = ReplicaSet::start("randomized", layout);
-    set.source(&[
+    set.succeeds(&[
         "failover",
+        "enable",
         "--after",
         "1s",
         "--promote",

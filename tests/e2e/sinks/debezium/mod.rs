@@ -62,7 +62,7 @@ impl Workload {
     fn add_sink(&self, prefix: &str, options: &str) -> String {
         let name = unique("compatible");
         self.stage.node().succeeds(&words(&format!(
-            "sink add {name} --kafka {} --debezium-compatible --topic-prefix {prefix} --ddl-topic {name} \
+            "sinks add {name} --kafka {} --debezium-compatible --topic-prefix {prefix} --ddl-topic {name} \
              --topic {name}.{{database}}.{{table}} --create-topics --partitions 3 {options}",
             self.broker.address()
         )));
@@ -164,7 +164,7 @@ fn differences_from_recording(version: Version, flags: &[&str]) -> Vec<String> {
     workload
         .stage
         .node()
-        .wait_output(&["sink", "show", &sink, "--json"], "key-changed");
+        .wait_output(&["sinks", "show", &sink, "--json"], "key-changed");
     unknown_differences(
         &comparable(&ours, &POSITION),
         &lines(&read("records.jsonl")),
@@ -243,7 +243,7 @@ fn slow_tables_in_one_topic_match_debeziums_topic_routing() {
     let topic = format!("{name}.numbers");
     workload.broker.create_topic(&topic, 3, &[]);
     workload.stage.node().succeeds(&words(&format!(
-        "sink add {name} --kafka {} --debezium-compatible --tables *.numbers --topic {{prefix}}.{{table}}",
+        "sinks add {name} --kafka {} --debezium-compatible --tables *.numbers --topic {{prefix}}.{{table}}",
         workload.broker.address()
     )));
     workload.run();
@@ -278,7 +278,7 @@ fn slow_keys_that_change_with_the_first_schema_history_make_their_table_stale() 
     wait_delivered(node, &sink);
     node.succeeds(&["schema", "snapshot"]);
     workload.stage.run(&["DELETE FROM shown.numbers"]);
-    node.wait_output(&["sink", "show", &sink, "--json"], "key-changed");
+    node.wait_output(&["sinks", "show", &sink, "--json"], "key-changed");
 }
 
 fn is_ours(record: &Record) -> bool {
@@ -302,7 +302,7 @@ fn slow_sink_takes_over_debeziums_topics_at_its_position() {
     drop(connect);
     stage.source.run(&["UPDATE k.bytes SET v = v + 1 LIMIT 50"]);
     stage.node().succeeds(&words(&format!(
-        "sink add s --kafka {} --debezium-compatible --topic-prefix {prefix} --tables k.* --after {}",
+        "sinks add s --kafka {} --debezium-compatible --topic-prefix {prefix} --tables k.* --after {}",
         broker.address(),
         offset["gtids"].as_str().expect("a GTID set")
     )));

@@ -14,15 +14,15 @@ fn delete_does_not_repeat_a_value_that_has_been_hidden_since() {
     stage.run(&["DELETE FROM d.users WHERE id = 0"]);
     for (sink, column) in [(&hiding, "d.orders.state"), (&other, "d.users.name*")] {
         wait_state(&stage, sink, "stale");
-        run(&stage, &format!("sink set {sink} --mask-columns {column}"));
-        run(&stage, &format!("sink repair {sink}"));
+        run(&stage, &format!("sinks set {sink} --mask-columns {column}"));
+        run(&stage, &format!("sinks repair {sink}"));
     }
     wait_state(&stage, &other, "live");
     assert_eq!(count_records(&format!("{other}.d.orders")), [30, 10, 10]);
 
     let topic = format!("{hiding}.d.orders");
     let shown = stage.node().wait_output(
-        &["sink", "show", &hiding],
+        &["sinks", "show", &hiding],
         "now excludes or masks. Delete the topic",
     );
     assert_eq!(count_records(&topic), [50, 0, 0]);
@@ -39,7 +39,7 @@ fn delete_does_not_repeat_a_value_that_has_been_hidden_since() {
     ] {
         let (text, _) = stage
             .node()
-            .command(&["sink", "set", &hiding, "--mask-columns", masks], None);
+            .command(&["sinks", "set", &hiding, "--mask-columns", masks], None);
         assert_eq!(
             text.contains("no longer has d.orders.state."),
             warns,
@@ -73,7 +73,7 @@ fn rename_hides_a_value(version: Version) {
     ]);
     for sink in [&excluding, &masking, &unaffected] {
         wait_state(&stage, sink, "stale");
-        run(&stage, &format!("sink repair {sink}"));
+        run(&stage, &format!("sinks repair {sink}"));
     }
     wait_state(&stage, &unaffected, "live");
     assert_eq!(
@@ -83,10 +83,10 @@ fn rename_hides_a_value(version: Version) {
     for sink in [&excluding, &masking] {
         stage
             .node()
-            .wait_output(&["sink", "show", sink], "now excludes or masks");
+            .wait_output(&["sinks", "show", sink], "now excludes or masks");
         assert_eq!(count_records(&format!("{sink}.d.orders")), [50, 0, 0]);
         operator(&stage)
-            .run(&format!("sink verify {sink}"))
+            .run(&format!("sinks verify {sink}"))
             .expect(1, "leftover (key withheld)");
     }
 }
@@ -97,13 +97,13 @@ fn repair_after_a_new_rule_lets_later_repairs_delete() {
     let sink = add_sink(&stage, "");
     let repair = || {
         wait_state(&stage, &sink, "stale");
-        run(&stage, &format!("sink repair {sink}"));
+        run(&stage, &format!("sinks repair {sink}"));
         wait_state(&stage, &sink, "live");
         count_records(&format!("{sink}.d.orders"))
     };
     run(
         &stage,
-        &format!("sink set {sink} --exclude-columns *.*.ssn"),
+        &format!("sinks set {sink} --exclude-columns *.*.ssn"),
     );
     assert_eq!(repair(), [60, 0, 0]);
     stage.run(&["DELETE FROM d.users WHERE id = 0"]);

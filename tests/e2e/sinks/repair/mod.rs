@@ -41,7 +41,7 @@ fn add_sink(stage: &Stage, options: &str) -> String {
     let common = "--tables d.orders --snapshot --create-topics --partitions 3";
     run(
         stage,
-        &format!("sink add {sink} --kafka {brokers} {common} {options}"),
+        &format!("sinks add {sink} --kafka {brokers} {common} {options}"),
     );
     wait_delivered(stage.node(), &sink);
     sink
@@ -51,7 +51,7 @@ fn wait_state(stage: &Stage, sink: &str, state: &str) -> String {
     wait_delivered(stage.node(), sink);
     stage
         .node()
-        .wait_output(&["sink", "show", sink], &format!("d.orders: {state}"))
+        .wait_output(&["sinks", "show", sink], &format!("d.orders: {state}"))
 }
 
 fn operator(stage: &Stage) -> Operator {
@@ -108,12 +108,12 @@ fn cascade_ends_as_deletes(version: Version) {
         let topic = format!("{sink}.d.orders");
         wait_state(&stage, sink, "stale");
         let subjects = registry.subjects();
-        let verify = format!("sink verify {sink}");
+        let verify = format!("sinks verify {sink}");
         let verified = operator
             .run(&verify)
             .expect(1, "0 missing, 1 different, 10 leftover, of 20");
         operator
-            .run(&format!("sink repair {sink} --dry-run"))
+            .run(&format!("sinks repair {sink} --dry-run"))
             .expect(0, "1 upsert(s) and 10 delete(s)");
         assert_eq!(
             (count_records(&topic), registry.subjects()),
@@ -132,7 +132,7 @@ fn cascade_ends_as_deletes(version: Version) {
     stage.run(&["DROP TABLE d.orders"]);
     let sink = &sinks[0];
     wait_state(&stage, sink, "stale");
-    run(&stage, &format!("sink repair {sink}"));
+    run(&stage, &format!("sinks repair {sink}"));
     wait::until("all rows are deleted", || {
         (count_records(&format!("{sink}.d.orders")) == [31, 30, 30]).then_some(())
     });
@@ -145,7 +145,7 @@ fn repair_of_a_stale_and_a_live_table_survives_an_early_acknowledgement() {
     let options = "--tables d.* --snapshot --create-topics";
     run(
         &stage,
-        &format!("sink add {sink} --kafka {brokers} {options}"),
+        &format!("sinks add {sink} --kafka {brokers} {options}"),
     );
     wait_state(&stage, &sink, "live");
     stage.run(&["DELETE FROM d.users WHERE id = 0"]);
@@ -155,25 +155,25 @@ fn repair_of_a_stale_and_a_live_table_survives_an_early_acknowledgement() {
     wait_state(&stage, &sink, "stale");
 
     let operator = operator(&stage);
-    let repair = format!("sink repair {sink} --tables d.orders,d.users");
+    let repair = format!("sinks repair {sink} --tables d.orders,d.users");
     operator
         .run(&format!("{repair} --dry-run"))
         .expect(0, "d.users: 1 missing");
-    run(&stage, &format!("sink pause {sink}"));
+    run(&stage, &format!("sinks pause {sink}"));
     let requested = operator
         .run(&format!("{repair},d.typo"))
         .expect(0, "a repair of d.orders, d.users in");
     assert_has(&requested.errors, &["no table d.typo", "is paused"]);
     operator
-        .run(&format!("sink ack {sink}"))
+        .run(&format!("sinks ack {sink}"))
         .expect(1, "has not started");
-    run(&stage, &format!("sink resume {sink}"));
+    run(&stage, &format!("sinks resume {sink}"));
     wait_state(&stage, &sink, "live");
     stage
         .node()
-        .wait_output(&["sink", "show", &sink], "tables live");
+        .wait_output(&["sinks", "show", &sink], "tables live");
     operator
-        .run(&format!("sink verify {sink}"))
+        .run(&format!("sinks verify {sink}"))
         .expect(0, "Equal: 2.");
 }
 
@@ -182,16 +182,16 @@ fn slow_starting_over_removes_the_rows_that_a_removed_sink_has_left() {
     let stage = shop("repair-removed", Version::V8_0);
     let removed = add_sink(&stage, "");
     wait_state(&stage, &removed, "live");
-    run(&stage, &format!("sink remove {removed} --yes"));
+    run(&stage, &format!("sinks remove {removed} --yes"));
     stage.run(&["DELETE FROM d.orders WHERE id = 1"]);
     let sink = add_sink(&stage, &format!("--topic-prefix {removed}"));
     wait_state(&stage, &sink, "live");
-    let (operator, verify) = (operator(&stage), format!("sink verify {sink}"));
+    let (operator, verify) = (operator(&stage), format!("sinks verify {sink}"));
     operator.run(&verify).expect(3, "delete it");
 
     Broker::shared().delete_topic(&format!("{removed}.d.orders"));
     wait_state(&stage, &sink, "stale because its topic");
-    run(&stage, &format!("sink repair {sink}"));
+    run(&stage, &format!("sinks repair {sink}"));
     wait_state(&stage, &sink, "live");
     operator.run(&verify).expect(0, "equal, 29 row(s)");
 }
@@ -216,12 +216,12 @@ fn consumer_that_ignores_case_keeps_a_row_whose_key_a_cascade_has_respelled() {
     let options = "--tables d.orders --snapshot --create-topics --partitions 1";
     run(
         &stage,
-        &format!("sink add {sink} --kafka {} {options}", broker.address()),
+        &format!("sinks add {sink} --kafka {} {options}", broker.address()),
     );
     wait_state(&stage, &sink, "live");
     stage.run(&["UPDATE d.users SET name = 'Bob' WHERE name = 'bob'"]);
     wait_state(&stage, &sink, "stale");
-    run(&stage, &format!("sink repair {sink}"));
+    run(&stage, &format!("sinks repair {sink}"));
     wait_state(&stage, &sink, "live");
 
     let records = broker.raw_records(&format!("{sink}.d.orders"), Isolation::Committed);
@@ -246,20 +246,20 @@ fn repair_and_verify_are_exact_under_writes_and_in_a_shared_topic() {
     let options = format!("--kafka {} --snapshot --create-topics", broker.address());
     run(
         &stage,
-        &format!("sink add {sink} {options} --tables k.* --partitions 2 --snapshot-rate 400"),
+        &format!("sinks add {sink} {options} --tables k.* --partitions 2 --snapshot-rate 400"),
     );
     wait_delivered(stage.node(), &sink);
     let churn = Churn::start(vec![stage.source.port()]);
     operator
-        .run(&format!("sink verify {sink}"))
+        .run(&format!("sinks verify {sink}"))
         .expect(0, "Equal: 3.");
     stage
         .source
         .run(&["SET sql_log_bin = 0", "DELETE FROM k.textual LIMIT 50"]);
     operator
-        .run(&format!("sink verify {sink} --tables k.textual"))
+        .run(&format!("sinks verify {sink} --tables k.textual"))
         .expect(1, "50 leftover");
-    run(&stage, &format!("sink repair {sink} --tables k.textual"));
+    run(&stage, &format!("sinks repair {sink} --tables k.textual"));
     wait::until("the table is repaired", || {
         (count_records(&format!("{sink}.k.textual"))[1] == 50).then_some(())
     });
@@ -274,14 +274,14 @@ fn repair_and_verify_are_exact_under_writes_and_in_a_shared_topic() {
     });
 
     // Another sink has written rows that this one does not know.
-    run(&stage, &format!("sink pause {sink}"));
+    run(&stage, &format!("sinks pause {sink}"));
     stage.source.run(&[
         "SET sql_log_bin = 0",
         "INSERT INTO k.bytes VALUES (1, 'shard')",
     ]);
     run(
         &stage,
-        &format!("sink add {other} {options} --tables k.bytes --topic-prefix {sink}"),
+        &format!("sinks add {other} {options} --tables k.bytes --topic-prefix {sink}"),
     );
     wait_delivered(stage.node(), &other);
     stage.source.run(&[
@@ -289,20 +289,20 @@ fn repair_and_verify_are_exact_under_writes_and_in_a_shared_topic() {
         "DELETE FROM k.bytes WHERE a = RPAD('shard', 6, 0x00)",
     ]);
     operator
-        .run(&format!("sink verify {sink} --tables k.bytes"))
+        .run(&format!("sinks verify {sink} --tables k.bytes"))
         .expect(3, "1 more key(s) from another producer");
     operator
-        .run(&format!("sink verify {other}"))
+        .run(&format!("sinks verify {other}"))
         .expect(1, "1 leftover");
     operator
-        .run(&format!("sink verify {sink} --tables k.bytes,k.typo"))
+        .run(&format!("sinks verify {sink} --tables k.bytes,k.typo"))
         .expect(1, "no table k.typo");
     operator
-        .run(&format!("sink repair {sink} --tables k.typo --dry-run"))
+        .run(&format!("sinks repair {sink} --tables k.typo --dry-run"))
         .expect(1, "no table k.typo");
     stage.run(&["DELETE FROM k.bytes LIMIT 1"]);
     operator
-        .run(&format!("sink verify {sink}"))
+        .run(&format!("sinks verify {sink}"))
         .expect(3, "has not delivered 1 transaction(s)");
 }
 
@@ -312,7 +312,7 @@ fn topic_that_cannot_be_compared_keeps_the_table_stale_and_says_why() {
     let (broker, operator) = (Broker::shared(), operator(&stage));
     let [expired, earlier] = ["", "--repair resend"].map(|options| add_sink(&stage, options));
     broker.delete_records(&format!("{expired}.d.orders"), 0, 1);
-    run(&stage, &format!("sink set {earlier} --repair compare"));
+    run(&stage, &format!("sinks set {earlier} --repair compare"));
     let denied = unique("repair");
     let topic = format!("{denied}.d.orders");
     broker.create_topic(&topic, 1, &[]);
@@ -324,7 +324,7 @@ fn topic_that_cannot_be_compared_keeps_the_table_stale_and_says_why() {
     run(
         &stage,
         &format!(
-            "sink add {denied} --kafka {} {login} --tables d.orders --snapshot --ddl=false --fencing=false",
+            "sinks add {denied} --kafka {} {login} --tables d.orders --snapshot --ddl=false --fencing=false",
             broker.sasl()
         ),
     );
@@ -338,28 +338,28 @@ fn topic_that_cannot_be_compared_keeps_the_table_stale_and_says_why() {
     ] {
         wait_state(&stage, sink, "stale");
         operator
-            .run(&format!("sink verify {sink}"))
+            .run(&format!("sinks verify {sink}"))
             .expect(code, "d.orders");
         operator
-            .run(&format!("sink repair {sink} --dry-run"))
+            .run(&format!("sinks repair {sink} --dry-run"))
             .expect(if code == 3 { 3 } else { 0 }, "Nothing was sent");
-        run(&stage, &format!("sink repair {sink}"));
+        run(&stage, &format!("sinks repair {sink}"));
         let shown = wait_state(&stage, sink, "stale because it was read again");
         assert!(
             shown.contains(reason) || stage.node().log().contains(reason),
             "{shown}"
         );
-        stage.node().wait_output(&["sink", "show", sink], reason);
+        stage.node().wait_output(&["sinks", "show", sink], reason);
         assert_eq!(count_records(&format!("{sink}.d.orders"))[1], 0);
     }
-    run(&stage, &format!("sink ack {earlier} --tables d.orders"));
+    run(&stage, &format!("sinks ack {earlier} --tables d.orders"));
     stage.node().wait_output_without(
-        &["sink", "show", &earlier],
+        &["sinks", "show", &earlier],
         "d.orders: live",
         "nothing proves",
     );
     broker.grant("alice", Resource::Topic(&topic), &[Operation::Read]);
-    run(&stage, &format!("sink repair {denied}"));
+    run(&stage, &format!("sinks repair {denied}"));
     wait_state(&stage, &denied, "live");
     assert_eq!(count_records(&topic), [50, 10, 10]);
 }
@@ -375,18 +375,18 @@ fn changed_topic_makes_its_table_stale_also_across_a_restart() {
     stage.cluster.nodes[0].start();
     stage.run(&["UPDATE d.orders SET state = 'paid' WHERE id = 1"]);
     wait_state(&stage, &sink, "stale because its topic");
-    run(&stage, &format!("sink repair {sink}"));
+    run(&stage, &format!("sinks repair {sink}"));
     stage.node().wait_output(
-        &["sink", "show", &sink],
+        &["sinks", "show", &sink],
         "before partitions were added. Delete the topic",
     );
 
     broker.delete_topic(&topic);
     wait_state(&stage, &sink, "stale because its topic");
-    run(&stage, &format!("sink repair {sink}"));
+    run(&stage, &format!("sinks repair {sink}"));
     wait_state(&stage, &sink, "live");
     operator(&stage)
-        .run(&format!("sink verify {sink}"))
+        .run(&format!("sinks verify {sink}"))
         .expect(0, "equal, 30 row(s)");
     assert_eq!(count_records(&topic), [30, 0, 0]);
 }
@@ -399,9 +399,9 @@ fn slow_verify_outlasts_the_timeout_of_a_request() {
         "INSERT INTO d.orders SELECT id + 100 * n, buyer, state FROM d.orders, \
                  (SELECT 1 n UNION SELECT 2) copies WHERE id <= 18",
     ]);
-    run(&stage, &format!("sink set {sink} --snapshot-rate 1"));
+    run(&stage, &format!("sinks set {sink} --snapshot-rate 1"));
     operator(&stage)
-        .run(&format!("sink verify {sink}"))
+        .run(&format!("sinks verify {sink}"))
         .expect(0, "equal, 66 row(s)");
 }
 
@@ -426,21 +426,21 @@ fn slow_changes_of_all_types_equal_their_rows() {
         let sink = unique("types");
         run(
             &stage,
-            &format!("sink add {sink} --kafka {brokers} --create-topics {options}"),
+            &format!("sinks add {sink} --kafka {brokers} --create-topics {options}"),
         );
         sink
     });
     create_table_of_all_types(&stage);
     for sink in sinks {
         operator(&stage)
-            .run(&format!("sink verify {sink}"))
+            .run(&format!("sinks verify {sink}"))
             .expect(0, "equal, 4 row(s)");
         stage.source.run(&[
             "SET sql_log_bin = 0",
             "RENAME TABLE d.t TO d.kept",
             "CREATE TABLE d.t LIKE d.kept",
         ]);
-        run(&stage, &format!("sink repair {sink} --tables d.t"));
+        run(&stage, &format!("sinks repair {sink} --tables d.t"));
         wait::until("all rows are deleted", || {
             (count_records(&format!("{sink}.d.t")) == [0, 4, 4]).then_some(())
         });
@@ -462,7 +462,7 @@ fn slow_flink_and_confluents_converter_get_the_sources_rows() {
         let sink = unique("receiver");
         let common = "--tables d.orders --snapshot --snapshot-rate 8 --create-topics --partitions 3 \
                       --on-stale resnapshot --resnapshot-interval 1s";
-        stage.node().succeeds(&words(&format!("sink add {sink} --kafka {brokers} {common} {options}")));
+        stage.node().succeeds(&words(&format!("sinks add {sink} --kafka {brokers} {common} {options}")));
         sink
     });
     for round in 0..100 {

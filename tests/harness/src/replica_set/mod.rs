@@ -102,7 +102,7 @@ impl ReplicaSet {
             persist(source, "rpl_semi_sync_source_timeout = 3600000");
             persist(source, "rpl_semi_sync_source_enabled = ON");
         }
-        set.configure("set", 0);
+        set.set_source(0);
         set.cluster.wait_serving();
         for candidate in &set.servers[1..] {
             persist(candidate, "super_read_only = ON");
@@ -111,7 +111,7 @@ impl ReplicaSet {
         for at in 1..layout.servers {
             wait_same_executed(source, &set.servers[at]);
             if layout.managed {
-                set.configure("add", at);
+                set.add_candidate(at);
             }
         }
         set
@@ -129,19 +129,25 @@ impl ReplicaSet {
         format!("127.0.0.1:{}", self.port(at))
     }
 
-    /// Runs `kingbus source set` or `add` for a server. Earlier servers are preferred as candidates.
-    pub fn configure(&self, verb: &str, at: usize) {
-        let mut line = format!(
-            "{verb} --host 127.0.0.1 --port {} --user {REPL}",
-            self.port(at)
-        );
-        if verb == "add" {
-            line += &format!(" --priority {at}");
-        }
+    /// Runs `kingbus source set` for a server.
+    pub fn set_source(&self, at: usize) {
+        self.configure(format!("source set --host {}", self.address(at)));
+    }
+
+    /// Runs `kingbus candidates add` for a server. Earlier servers are preferred.
+    pub fn add_candidate(&self, at: usize) {
+        self.configure(format!(
+            "candidates add {} --priority {at}",
+            self.address(at)
+        ));
+    }
+
+    fn configure(&self, command: String) {
+        let mut line = format!("{command} --user {REPL}");
         if !self.proxies.is_empty() {
             line += " --ssl-mode disabled --get-public-key";
         }
-        self.source(&line.split(' ').collect::<Vec<_>>());
+        self.succeeds(&line.split(' ').collect::<Vec<_>>());
     }
 
     /// Returns a follower, so that requests are forwarded, or the only node.
@@ -149,27 +155,22 @@ impl ReplicaSet {
         &self.cluster.nodes[(self.cluster.leader() + 1) % self.cluster.nodes.len()]
     }
 
-    /// Runs `kingbus source`, which must succeed, and returns its output. It is repeated if a server
+    /// Runs a command, which must succeed, and returns its output. It is repeated if a server
     /// was too slow for kingbus to check, as on a busy machine.
-    pub fn source(&self, arguments: &[&str]) -> String {
+    pub fn succeeds(&self, arguments: &[&str]) -> String {
         let (text, succeeded) = wait::until("the servers respond in time", || {
-            let (text, succeeded) = self.try_source(arguments);
+            let (text, succeeded) = self.follower().command(arguments, Some(REPL));
             (succeeded || !text.contains("no response within")).then_some((text, succeeded))
         });
-        assert!(succeeded, "kingbus source {arguments:?}: {text}");
+        assert!(succeeded, "kingbus {arguments:?}: {text}");
         text
     }
 
-    /// Runs `kingbus source`, which must fail, and returns its output.
-    pub fn source_fails(&self, arguments: &[&str]) -> String {
-        let (text, succeeded) = self.try_source(arguments);
-        assert!(!succeeded, "kingbus source {arguments:?} succeeded: {text}");
+    /// Runs a command, which must fail, and returns its output.
+    pub fn fails(&self, arguments: &[&str]) -> String {
+        let (text, succeeded) = self.follower().command(arguments, Some(REPL));
+        assert!(!succeeded, "kingbus {arguments:?} succeeded: {text}");
         text
-    }
-
-    fn try_source(&self, arguments: &[&str]) -> (String, bool) {
-        self.follower()
-            .command(&[&["source"], arguments].concat(), Some(REPL))
     }
 
     /// Returns the leader's status, if there is a leader.

@@ -291,7 +291,7 @@ impl Producer {
                 return Err(FenceError::NoCoordinator(format!(
                     "no broker coordinates transactions: {error}. Check that there are as many brokers as \
                      their transaction.state.log.replication.factor and transaction.state.log.min.isr. \
-                     For a service without transactions, set --fencing false"
+                     For a service without transactions, set --fencing=false"
                 )));
             }
             _ => return Err(FenceError::Failed(connector.explain(error).to_string())),

@@ -74,7 +74,7 @@ impl Error {
                 "Grant Write and Read on it, or change --position-topic"
             }
             (Code::TopicAuthorizationFailed, TopicRole::Ddl) => {
-                "Grant Write on it, change --ddl-topic, or set --ddl false"
+                "Grant Write on it, change --ddl-topic, or set --ddl=false"
             }
             (Code::TopicAuthorizationFailed, _) => "Grant Write on it",
             (Code::UnknownTopic | Code::UnknownTopicOrPartition, _)
@@ -83,7 +83,7 @@ impl Error {
                 return error;
             }
             (Code::UnknownTopic | Code::UnknownTopicOrPartition, TopicRole::Ddl) => {
-                "Create it, or set --create-topics or --ddl false"
+                "Create it, or set --create-topics or --ddl=false"
             }
             (Code::UnknownTopic | Code::UnknownTopicOrPartition, _) => {
                 "Create it, or set --create-topics"
@@ -98,7 +98,7 @@ impl Error {
             }
             (Code::UnsupportedCompressionType, _) => "Change --compression",
             (Code::UnsupportedForMessageFormat, _) => {
-                "For Azure Event Hubs, set --compression none --fencing false"
+                "For Azure Event Hubs, set --compression none --fencing=false"
             }
             (Code::MessageTimedOut, _) => "If the link is slow, lower --batch-size",
             _ => return error,

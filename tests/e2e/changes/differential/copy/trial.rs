@@ -109,7 +109,8 @@ impl Trial {
             wrong: BTreeSet::new(),
         };
         trial.command(&format!(
-            "sink add s --url http://{address}/ --tables {}*.* --snapshot --markers --resnapshot-interval 1s",
+            "sinks add s --url http://{address}/ --tables {}*.* --snapshot --markers \
+             --resnapshot-interval 1s",
             PREFIXES.join("*.*,")
         ));
         trial
@@ -139,13 +140,13 @@ impl Trial {
     pub(crate) fn set_automatic_repair(&mut self, is_on: bool) {
         self.repairs_automatically = is_on;
         let policy = if is_on { "resnapshot" } else { "alert" };
-        self.command(&format!("sink set s --on-stale {policy}"));
+        self.command(&format!("sinks set s --on-stale {policy}"));
     }
 
     /// Promotes the query server. The snapshot lasts into the next round.
     pub(crate) fn fail_over_during_snapshot(&mut self) {
-        self.command("sink set s --snapshot-rate 5");
-        self.command("sink reset s --snapshot");
+        self.command("sinks set s --snapshot-rate 5");
+        self.command("sinks reset s --snapshot");
         fail_over(&mut self.set);
         self.is_throttled = true;
     }
@@ -158,7 +159,7 @@ impl Trial {
         let source = &self.set.servers[self.set.source_index()];
         let is_blind = self.cases.play_round(source, &mut workload.generator);
         if std::mem::take(&mut self.is_throttled) {
-            self.command("sink set s --snapshot-rate 1000000");
+            self.command("sinks set s --snapshot-rate 1000000");
         }
         let excused = self.compare(workload);
         if !self.repairs_automatically {
@@ -303,7 +304,7 @@ impl Trial {
         assert!(
             repaired.is_some(),
             "not repaired: {}",
-            self.command("sink show s")
+            self.command("sinks show s")
         );
     }
 
@@ -332,7 +333,7 @@ impl Trial {
 
     fn request_repair(&self, excused: &Excused) {
         if !self.repairs_automatically && !excused.is_empty() {
-            self.command("sink repair s");
+            self.command("sinks repair s");
         }
     }
 

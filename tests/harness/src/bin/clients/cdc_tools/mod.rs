@@ -167,9 +167,11 @@ fn switchover(stage: &mut Stage, running: &mut [Reader]) {
         server.run_translated(&["STOP REPLICA"]);
         follow(server, &stage.set.cluster.ports());
     }
-    stage.set.configure("add", CANDIDATE);
+    stage.set.add_candidate(CANDIDATE);
     stage.set.wait_ready(CANDIDATE);
-    stage.set.source(&["switch", &stage.set.address(CANDIDATE)]);
+    stage
+        .set
+        .succeeds(&["switchover", &stage.set.address(CANDIDATE)]);
     stage.set.wait_source(CANDIDATE);
     new_start(stage, "Default start after a switchover");
     stage.check("Running through the switchover (no control)", running);
@@ -193,7 +195,7 @@ fn manual_promotion(stage: &mut Stage, running: &mut [Reader]) {
         "RESET REPLICA ALL",
         "SET GLOBAL read_only = OFF",
     ]);
-    stage.set.configure("set", REPLICA);
+    stage.set.set_source(REPLICA);
     stage.set.wait_source(REPLICA);
     for control in early
         .iter_mut()
