@@ -1,7 +1,6 @@
 //! Declares the endpoints that the CLI uses. The admin port routes them from these declarations.
 //!
-//! The types of an [`Endpoint`] are its path parameter, query, body and response. Unversioned paths
-//! also work with the oldest nodes.
+//! The types of an [`Endpoint`] are its path parameter, query, body and response.
 
 use kingbus_api::cdc::{QueryServerStatus, SinkStatus};
 use kingbus_api::doctor::Diagnosis;
@@ -58,7 +57,6 @@ pub const EXPECT_VOTERS: Endpoint<(), (), ExpectedVoters, Done> = at("PUT /v1/me
 pub const REJOIN: Endpoint<(), (), (), Done> = at("POST /v1/rejoin");
 pub const TRANSFER_LEADERSHIP: Endpoint<(), (), LeaderTransfer, NewLeader> =
     at("POST /v1/leader/transfer");
-pub const HANDOVER: Endpoint<(), (), (), Done> = at("POST /handover");
 pub const USERS: Endpoint<(), (), (), Vec<User>> = at("GET /v1/users");
 pub const ADD_USER: Endpoint<(), (), NewUser, Done> = at("POST /v1/users");
 pub const SET_PASSWORD: Endpoint<Id, (), NewPassword, Done> = at("POST /v1/users/{name}");

@@ -31,9 +31,7 @@ pub struct Done {
 #[cfg_attr(feature = "schema", schemars(rename = "Error"))]
 pub struct ErrorBody {
     /// Identifies the error for programs. Codes are stable across versions.
-    // Only older nodes omit it.
-    #[cfg_attr(feature = "schema", schemars(with = "ErrorCode"))]
-    pub code: Option<ErrorCode>,
+    pub code: ErrorCode,
     /// The reason and the recommended action. The wording may change in any version.
     pub error: String,
 }

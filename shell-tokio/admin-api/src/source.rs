@@ -1,6 +1,4 @@
 //! Defines the requests and responses for the source and its failover.
-//!
-//! Older nodes reject the flags that they do not know, so those are sent only when set.
 
 use std::ops::Not;
 

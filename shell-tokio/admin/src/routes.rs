@@ -35,7 +35,7 @@ pub struct Route {
 pub(crate) fn router() -> Router<Port> {
     let router = all()
         .into_iter()
-        .chain(aliases())
+        .chain(internal())
         .fold(ui::routes(), |router, route| {
             let (_, path) = route.request.split_once(' ').expect("method and path");
             router.route(path, route.handler)
@@ -53,9 +53,8 @@ pub fn all() -> Vec<Route> {
         .collect()
 }
 
-/// Returns the undocumented endpoints: those that only `kingbus undo` and `kingbus settings` use, and the
-/// released spellings of renamed ones.
-pub(crate) fn aliases() -> Vec<Route> {
+/// Returns the undocumented endpoints: those that only the CLI uses.
+pub(crate) fn internal() -> Vec<Route> {
     vec![
         declared(endpoints::UNDO_SOURCE, undo::source, ""),
         declared(endpoints::UNDO_CHANGES, undo::changes, ""),
@@ -64,9 +63,8 @@ pub(crate) fn aliases() -> Vec<Route> {
         declared(endpoints::EXPORT_SETTINGS, settings::export, ""),
         declared(endpoints::DIFF_SETTINGS, settings::diff, ""),
         declared(endpoints::APPLY_SETTINGS, settings::apply, ""),
-        route("GET /v1/findings", status::alerts, ""),
-        declared(endpoints::HANDOVER, members::handover, ""),
-        route("POST /v1/handover", members::begin_handover, ""),
+        // The `kingbus leader transfer` of 1.2 calls it.
+        route("POST /handover", members::handover, ""),
     ]
 }
 

@@ -1,4 +1,4 @@
-//! Gives every boolean option the form `--flag[=BOOL]`, and also accepts `--flag BOOL`.
+//! Gives every boolean option the form `--flag[=BOOL]`.
 //!
 //! An option whose absence means "keep the stored value" or "true" is declared with `BooleanArg`. Any other
 //! is a plain switch, and its value is handled here: clap would count `--flag=false` as present in its rules
@@ -26,13 +26,10 @@ impl BooleanArg for Arg {
     }
 }
 
-/// Parses the arguments as they are, and otherwise with each boolean joined to its flag.
-pub fn parse(arguments: Vec<OsString>) -> Result<ArgMatches, Error> {
-    parse_switches(arguments.clone()).or_else(|_| parse_switches(join(arguments)))
-}
-
-/// Replaces each `--switch=true` that clap rejects by `--switch`, and drops each `--switch=false`.
-fn parse_switches(mut arguments: Vec<OsString>) -> Result<ArgMatches, Error> {
+/// Parses the arguments. Each `--switch=true` that clap rejects becomes `--switch`, and each
+/// `--switch=false` is dropped.
+pub fn parse(mut arguments: Vec<OsString>) -> Result<ArgMatches, Error> {
+    refuse_detached_values(&arguments)?;
     loop {
         let error = match help::command().try_get_matches_from(&arguments) {
             Err(error) if error.kind() == ErrorKind::TooManyValues => error,
@@ -63,21 +60,26 @@ fn parse_switches(mut arguments: Vec<OsString>) -> Result<ArgMatches, Error> {
     }
 }
 
-fn join(arguments: Vec<OsString>) -> Vec<OsString> {
-    let mut joined = Vec::new();
-    let mut arguments = arguments.into_iter().peekable();
-    while let Some(mut argument) = arguments.next() {
-        let is_flag = argument
-            .to_str()
-            .is_some_and(|text| text.starts_with("--") && !text.contains('='));
-        if is_flag && let Some(value) = arguments.next_if(|next| next == "true" || next == "false")
-        {
-            argument.push("=");
-            argument.push(value);
+/// Refuses `--flag false`, which would turn the flag on and pass `false` as a name.
+fn refuse_detached_values(arguments: &[OsString]) -> Result<(), Error> {
+    let mut command = &help::command();
+    for pair in arguments.windows(2).skip(1) {
+        let (Some(word), Some(next)) = (pair[0].to_str(), pair[1].to_str()) else {
+            continue;
+        };
+        command = command.find_subcommand(word).unwrap_or(command);
+        let is_boolean = command.get_arguments().any(|argument| {
+            argument
+                .get_long()
+                .is_some_and(|long| word.strip_prefix("--") == Some(long))
+                && (argument.is_require_equals_set() || !argument.get_action().takes_values())
+        });
+        if is_boolean && matches!(next, "true" | "false") {
+            let text = format!("write '{word}={next}' instead of '{word} {next}'\n");
+            return Err(Error::raw(ErrorKind::NoEquals, text));
         }
-        joined.push(argument);
     }
-    joined
+    Ok(())
 }
 
 #[cfg(test)]
@@ -101,13 +103,10 @@ mod tests {
     #[test]
     fn booleans_have_one_syntax() {
         for (line, flag, expected) in [
-            ("sink set s --markers false", "markers", false),
-            ("sink set --markers false s", "markers", false),
-            ("sink set s --markers=false", "markers", false),
-            ("sink set --markers s", "markers", true),
-            ("sink set --ddl false s", "ddl", false),
-            ("sink set s --ddl", "ddl", true),
-            ("failover set --promote false", "promote", false),
+            ("sinks set s --markers=false", "markers", false),
+            ("sinks set --markers s", "markers", true),
+            ("sinks set --ddl=false s", "ddl", false),
+            ("sinks set s --ddl", "ddl", true),
             (
                 "failover enable --after 5s --promote=false",
                 "promote",
@@ -121,7 +120,6 @@ mod tests {
                 true,
             ),
             ("purge --before f --dry-run=true --yes=false", "yes", false),
-            ("purge --yes true --before f", "yes", true),
             ("status --watch=false --check", "check", true),
         ] {
             let matches = options(line).expect(line);
@@ -139,5 +137,18 @@ mod tests {
         ] {
             assert!(options(line).is_err(), "{line}");
         }
+    }
+
+    #[test]
+    fn detached_boolean_is_not_taken_for_a_name() {
+        for (line, advice) in [
+            ("sinks add --kafka k --ddl false", "--ddl=false"),
+            ("sinks set s --markers true", "--markers=true"),
+            ("streams remove --dry-run false", "--dry-run=false"),
+        ] {
+            let error = options(line).expect_err(line).to_string();
+            assert!(error.contains(advice), "{error}");
+        }
+        options("find --text false").expect("a value");
     }
 }

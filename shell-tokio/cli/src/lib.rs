@@ -135,14 +135,12 @@ enum Command {
     /// Make a candidate the source
     Switchover(SwitchoverArgs),
     /// Manage streams, for several sources in one cluster
-    #[command(alias = "stream")]
     Streams(Resource<StreamCommand, ClusterArgs>),
     /// Manage the cluster's membership
     Members(Resource<MembersCommand>),
     /// Show the leader, or transfer leadership
     Leader(Resource<LeaderCommand>),
     /// Manage the accounts of the MySQL port
-    #[command(alias = "user")]
     Users(Resource<UsersCommand>),
     /// Prepare a rolling upgrade
     Upgrade {
@@ -158,7 +156,6 @@ enum Command {
     /// Download binlog files from the cluster and its archive
     Dump(DumpArgs),
     /// Manage the base backups in the archive
-    #[command(alias = "backup")]
     Backups(Resource<BackupCommand, LocationArgs>),
     /// Restore a backup to a point in time, and verify the result
     Restore(Box<RestoreArgs>),
@@ -183,7 +180,6 @@ enum Command {
     /// Manage the server that snapshots and SQL pass-through read from
     QueryServer(Resource<QueryServerCommand>),
     /// Manage the delivery of row changes to Kafka and webhooks
-    #[command(alias = "sink")]
     Sinks(Resource<SinkCommand>),
 
     /// List the largest transactions and the busiest tables
@@ -194,8 +190,6 @@ enum Command {
     Undo(Box<undo::UndoArgs>),
     /// Manage the index that speeds up `kingbus history`
     RowIndex(Resource<RowIndexCommand>),
-    #[command(hide = true)]
-    HandOver(NodeArgs),
     /// Write the man pages into a directory, for a package
     #[command(hide = true)]
     ManPages {
@@ -300,12 +294,6 @@ impl Cli {
             Command::Streams(streams) => streams.or(StreamCommand::List).run(),
             Command::Members(members) => members.or(MembersCommand::List).run(),
             Command::Leader(leader) => leader.or(LeaderCommand::Show).run(),
-            Command::HandOver(node) => LeaderCommand::Transfer {
-                node,
-                id: None,
-                stall: Default::default(),
-            }
-            .run(),
             Command::Users(users) => users.or(UsersCommand::List).run(),
             Command::Upgrade { command } => command.run(),
             Command::Recover(recover) => recover.run(),

@@ -23,7 +23,7 @@ const RULES: &str = "
 | collection | a plural with `list`, `add` and `remove`, such as `kingbus sinks remove NAME` |
 | single setting | a singular with `show`, `set` and `unset`, such as `kingbus retention unset` |
 
-The spellings of earlier releases still work. [Positions](values.md#positions) can be GTIDs, SCNs or times.
+[Positions](values.md#positions) can be GTIDs, SCNs or times.
 
 ## JSON output
 
@@ -154,10 +154,7 @@ fn leaves<'a>(parent: &str, command: &'a Command) -> Vec<(String, &'a Command)> 
 
 fn arguments(command: &Command) -> impl Iterator<Item = &Arg> {
     let all = command.get_arguments();
-    all.filter(|argument| {
-        !argument.is_hide_set()
-            && !["help", "version", "json"].contains(&argument.get_id().as_str())
-    })
+    all.filter(|argument| !["help", "version", "json"].contains(&argument.get_id().as_str()))
 }
 
 fn row(argument: &Arg) -> [String; 3] {

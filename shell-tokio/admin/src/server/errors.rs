@@ -84,7 +84,7 @@ pub(crate) fn error(status: StatusCode, text: &str) -> Response {
 /// Responds with a refusal. The HTTP status belongs to the route and does not depend on the code.
 pub(crate) fn refused(status: StatusCode, refusal: Refusal) -> Response {
     let body = ErrorBody {
-        code: Some(refusal.code),
+        code: refusal.code,
         error: refusal.text,
     };
     (status, Json(body)).into_response()

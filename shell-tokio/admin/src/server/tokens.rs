@@ -27,7 +27,6 @@ const MONITORING_PATHS: &[&str] = &[
     "/v1/openapi.json",
     "/v1/status",
     "/v1/alerts",
-    "/v1/findings",
     "/v1/source",
     "/v1/source/candidates",
     "/v1/members",
@@ -216,7 +215,10 @@ mod tests {
 
     #[test]
     fn every_monitoring_path_is_routed() {
-        let routes: Vec<_> = routes::all().into_iter().chain(routes::aliases()).collect();
+        let routes: Vec<_> = routes::all()
+            .into_iter()
+            .chain(routes::internal())
+            .collect();
         for path in MONITORING_PATHS {
             let request = format!("GET {path}");
             assert!(

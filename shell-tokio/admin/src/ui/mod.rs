@@ -3,7 +3,6 @@
 
 use axum::Router;
 use axum::http::header;
-use axum::response::Redirect;
 use axum::routing::get;
 
 /// Lists the path and content of the page, and of the files that it loads.
@@ -44,9 +43,6 @@ const FILES: &[(&str, &str)] = files![
     "topology.js",
 ];
 
-/// The paths of version 0.2, and where their files are now.
-const MOVED: &[(&str, &str)] = &[("/page.js", "/ui/main.js"), ("/page.css", "/ui/style.css")];
-
 /// The Content-Security-Policy: no external resources, no inline scripts or styles, no markup from
 /// strings, and no framing by other sites.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; \
@@ -55,15 +51,12 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; c
 
 /// Whether `path` is one of the web UI's static files.
 pub(crate) fn has(path: &str) -> bool {
-    FILES.iter().chain(MOVED).any(|(of, _)| *of == path)
+    FILES.iter().any(|(of, _)| *of == path)
 }
 
 /// Returns the routes that serve the static files.
 pub(crate) fn routes<S: Clone + Send + Sync + 'static>() -> Router<S> {
-    let redirects = MOVED.iter().fold(Router::new(), |routes, &(path, to)| {
-        routes.route(path, get(Redirect::temporary(to)))
-    });
-    FILES.iter().fold(redirects, |routes, &(path, text)| {
+    FILES.iter().fold(Router::new(), |routes, &(path, text)| {
         let headers = [
             (header::CONTENT_TYPE, content_type(path)),
             (header::CONTENT_SECURITY_POLICY, POLICY),

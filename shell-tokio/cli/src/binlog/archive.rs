@@ -47,7 +47,7 @@ pub(crate) enum ArchiveCommand {
         #[arg(value_name = "FILE")]
         files: Vec<String>,
         /// Target directory; files that are already complete are skipped
-        #[arg(long, alias = "to", value_name = "DIR")]
+        #[arg(long, value_name = "DIR")]
         output_dir: PathBuf,
     },
     /// Print the archived settings of all streams, for `kingbus settings apply`

@@ -30,9 +30,10 @@ pub(crate) struct DumpArgs {
     #[command(flatten)]
     node: NodeArgs,
     /// Directory for the files. Complete files in it are not downloaded again
-    #[arg(long, alias = "to", value_name = "DIR")]
+    #[arg(long, value_name = "DIR")]
     output_dir: PathBuf,
     /// Start at a GTID, SCN, time, FILE or FILE:OFFSET, or skip a GTID set [default: earliest]
+    // The manual of 1.2 names `--from`.
     #[arg(long = "since", alias = "from", value_name = "POSITION")]
     from: Option<String>,
     /// Stop after a GTID, SCN, FILE or GTID set, or before a time or FILE:OFFSET [default: latest]

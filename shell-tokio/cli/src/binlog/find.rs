@@ -37,7 +37,6 @@ pub(crate) struct FindArgs {
     /// Number of statements to find, newest first
     #[arg(
         long = "limit",
-        alias = "count",
         value_name = "COUNT",
         default_value_t = 1,
         conflicts_with = "what"
@@ -220,16 +219,10 @@ pub(crate) fn parse_position(client: &Client, text: &str) -> Result<Position> {
 
 /// Looks up the transaction at a position.
 pub(crate) fn locate(client: &Client, position: &Position) -> Result<Place, ClientError> {
-    // Older nodes do not know the parameter `at`.
-    let mut wanted = Wanted::default();
-    match position {
-        Position::Scn(scn) => wanted.scn = Some(scn.0),
-        Position::Gtid(_) => wanted.gtid = Some(position_text(position)),
-        Position::Time(_) => wanted.time = Some(position_text(position)),
-        Position::Earliest | Position::Latest | Position::Gtids(_) | Position::File { .. } => {
-            wanted.at = Some(position_text(position));
-        }
-    }
+    let wanted = Wanted {
+        at: Some(position_text(position)),
+        ..Wanted::default()
+    };
     client.get(&endpoints::TRANSACTION.query(&wanted))
 }
 

@@ -28,7 +28,7 @@ pub(crate) struct PurgeArgs {
     #[command(flatten)]
     node: NodeArgs,
     /// Delete the files before this binlog file, or before the one that contains this time, GTID or SCN
-    #[arg(long, alias = "to", value_name = "POSITION")]
+    #[arg(long, value_name = "POSITION")]
     before: String,
     #[command(flatten)]
     confirm: ConfirmArgs,

@@ -64,7 +64,6 @@ impl ReplicasCommand {
                 if is_json() {
                     return json_only(&client.call(&endpoints::REPLICAS)?.value);
                 }
-                // The text form uses `/status`, which version 0.1 nodes also support.
                 response(client.call(&endpoints::STATUS)?, |node| {
                     if node.overview.is_some() {
                         note(

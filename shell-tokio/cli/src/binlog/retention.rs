@@ -56,10 +56,10 @@ pub(crate) struct LimitArgs {
     #[arg(long, value_name = "SIZE")]
     free: Option<String>,
     /// Retain this much more for a lagging replica or node; initially 16GiB
-    #[arg(long, alias = "held-size", value_name = "SIZE")]
+    #[arg(long, value_name = "SIZE")]
     grace_size: Option<String>,
     /// Retain a file this much longer for a lagging replica or node; initially 1d
-    #[arg(long, alias = "held-age", value_name = "DURATION")]
+    #[arg(long, value_name = "DURATION")]
     grace_age: Option<String>,
 }
 
@@ -131,7 +131,7 @@ fn store(client: &Client, limits: &Limits) -> Result<()> {
         held_bytes: Some(limits.held_bytes),
         held_seconds: Some(limits.held_seconds),
     };
-    // PUT stores exactly the limits that were shown, and older nodes have no PATCH.
+    // PUT stores exactly the limits that were shown.
     client.call(&endpoints::SET_RETENTION.body(&body))?;
     Ok(())
 }

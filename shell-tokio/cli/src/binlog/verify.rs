@@ -41,10 +41,8 @@ pub(crate) struct VerifyArgs {
     #[arg(long, value_name = "SIZE")]
     rate: Option<String>,
     /// Check the archive too [default: true]
-    #[arg(long, boolean(), conflicts_with = "no_archive")]
+    #[arg(long, boolean())]
     archive: Option<bool>,
-    #[arg(long, hide = true)]
-    no_archive: bool,
     /// Check all streams that this running node stores
     #[arg(long, conflicts_with_all = ["stream", "offline"])]
     all_streams: bool,
@@ -68,7 +66,7 @@ impl VerifyArgs {
     }
 
     fn checks_archive(&self) -> bool {
-        self.archive.unwrap_or(!self.no_archive)
+        self.archive.unwrap_or(true)
     }
 
     fn offline(&self, rate: Option<u64>) -> Result<Vec<String>> {

@@ -34,7 +34,7 @@ pub(crate) struct HistoryArgs {
     #[arg(long, value_name = "POSITION")]
     until: Option<String>,
     /// Show the row as it was at this time, or after this SCN or GTID
-    #[arg(long, alias = "at", value_name = "POSITION")]
+    #[arg(long, value_name = "POSITION")]
     as_of: Option<String>,
     /// Leave out the changes of other connections to the source
     #[arg(long, value_name = "ID", conflicts_with = "as_of")]

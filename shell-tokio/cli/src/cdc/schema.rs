@@ -18,10 +18,8 @@ pub(crate) enum SchemaCommand {
     /// Print the Avro schema that a sink registers for a table
     Avro(AvroArgs),
     /// Read the source's table definitions now, and resume tracking if it was stopped
-    #[command(alias = "read")]
     Snapshot(NodeArgs),
     /// Delete the schema history, and stop tracking until the next snapshot
-    #[command(alias = "forget")]
     Remove(NodeArgs),
 }
 
@@ -107,9 +105,7 @@ fn tables(all: Vec<KnownTable>) -> String {
                 .map(typed)
                 .collect::<Vec<_>>()
                 .join(", "),
-            None if one.columns.is_empty() => "(unknown; see `kingbus status`)".to_owned(),
-            // An older node reports only names.
-            None => one.columns.join(", "),
+            None => "(unknown; see `kingbus status`)".to_owned(),
         };
         [format!("{}.{}", one.database, one.table), columns]
     });

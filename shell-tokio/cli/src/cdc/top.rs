@@ -19,10 +19,10 @@ pub(crate) struct TopArgs {
     #[command(flatten)]
     node: NodeArgs,
     /// Start at this time or position [default: 1 hour ago]
-    #[arg(long, alias = "from", value_name = "POSITION")]
+    #[arg(long, value_name = "POSITION")]
     since: Option<String>,
     /// Stop before this time, or after this SCN or GTID [default: latest]
-    #[arg(long, alias = "to", value_name = "POSITION")]
+    #[arg(long, value_name = "POSITION")]
     until: Option<String>,
     /// Tables, such as 'shop.*,!shop.log' [default: all]
     #[arg(long, value_name = "PATTERNS")]

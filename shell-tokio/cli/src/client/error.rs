@@ -25,7 +25,9 @@ pub(crate) enum ClientError {
          repeat it"
     )]
     Unconfirmed { address: String, reason: String },
-    #[error("{address} does not support TLS. Use http:// for a kingbus 0.1 node")]
+    #[error(
+        "{address} does not support TLS, so no request was sent. Check that it is the admin port"
+    )]
     NoTls { address: String },
     #[error("cannot verify {address}, so no request was sent: {reason}")]
     Unverified { address: String, reason: String },

@@ -194,14 +194,10 @@ impl<'a> Fleet<'a> {
         let client = self.args.client_of_member(&self.first, address)?;
         let probe = client.clone().in_stream(Some(DEFAULT.to_owned()));
         let found = probe.call_once(&endpoints::STATUS)?.parse()?;
-        // Through a tunnel or NAT, the address can mean another machine here. Older nodes send no UUID.
-        let uuids = found
-            .cluster_uuid
-            .as_ref()
-            .zip(self.status.cluster_uuid.as_ref());
+        // Through a tunnel or NAT, the address can mean another machine here.
         ensure!(
             configured(NodeId(found.status.node)).0 == node.node
-                && uuids.is_none_or(|(its, own)| its == own),
+                && found.cluster_uuid == self.status.cluster_uuid,
             "a different node responds at its admin address {address}. Run this command on one of the nodes"
         );
         Ok(client)

@@ -23,7 +23,6 @@ use kingbus_admin_api::request::{Raw, Request};
 use kingbus_admin_api::streams::in_stream;
 use kingbus_admin_api::{ErrorBody, endpoints};
 use kingbus_api::refusal::Refusal;
-use kingbus_api::streams::DEFAULT;
 use kingbus_platform::os::http_error;
 use kingbus_platform::secret::Secret;
 use kingbus_platform::tls::{self, Authority};
@@ -79,11 +78,7 @@ pub(crate) struct Client {
 /// Whether requests to a node use TLS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Encryption {
-    /// Plain HTTP, as in version 0.1.
     Never,
-    /// TLS, unless the node does not support it.
-    IfPossible,
-    /// TLS, or the request fails.
     Always,
 }
 
@@ -183,10 +178,6 @@ impl Client {
     /// Directs all requests to this stream.
     pub(crate) fn in_stream(self, stream: Option<String>) -> Client {
         Client { stream, ..self }
-    }
-
-    pub(crate) fn is_for_default_stream(&self) -> bool {
-        self.stream.as_deref().is_none_or(|name| name == DEFAULT)
     }
 
     /// Sends a request, and repeats it if it has to wait for an election.
@@ -316,22 +307,11 @@ impl Client {
             Some(name) => in_stream(name, &request.target()),
             None => request.target(),
         };
-        let plain = format!("http://{}{path}", self.address);
-        let encrypted = format!("https://{}{path}", self.tls_name);
-        let answer = match self.encryption {
-            Encryption::Never => self.send(request, wait, &plain, token),
-            Encryption::Always => self.send(request, wait, &encrypted, token),
-            Encryption::IfPossible => match self.send(request, wait, &encrypted, token.clone()) {
-                Err(error) if matches!(tls_error(&error), Some(TlsError::InvalidMessage(_))) => {
-                    note(&format!(
-                        "warning: {} does not support TLS (kingbus 0.1), so this request is sent unencrypted",
-                        self.address
-                    ));
-                    self.send(request, wait, &plain, token)
-                }
-                answer => answer,
-            },
+        let url = match self.encryption {
+            Encryption::Never => format!("http://{}{path}", self.address),
+            Encryption::Always => format!("https://{}{path}", self.tls_name),
         };
+        let answer = self.send(request, wait, &url, token);
         if answer
             .as_ref()
             .is_ok_and(|answer| answer.headers().contains_key(UNUSED_DEFAULT))
@@ -388,7 +368,7 @@ impl Client {
             }
             status => match serde_json::from_value(value) {
                 Ok(ErrorBody { code, error }) => {
-                    Err(ClientError::Refused(Refusal::received(code, error)))
+                    Err(ClientError::Refused(Refusal::new(code, error)))
                 }
                 Err(_) => Err(ClientError::UnexpectedStatus { address, status }),
             },

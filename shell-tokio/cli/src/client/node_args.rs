@@ -184,7 +184,7 @@ impl ClusterArgs {
                 Encryption::Always
             }
             None if is_loopback(&at) => Encryption::Never,
-            None => Encryption::IfPossible,
+            None => Encryption::Always,
         };
         let given = secret(
             self.token_file.as_ref(),

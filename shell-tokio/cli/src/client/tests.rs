@@ -74,10 +74,7 @@ async fn node_is_verified_against_its_ca() {
     let asks = move || {
         let own = authority("own").pem();
         assert_eq!(asked(&at, Encryption::Never, None).unwrap(), json!(false));
-        assert_eq!(
-            asked(&at, Encryption::IfPossible, None).unwrap(),
-            json!(true)
-        );
+        assert_eq!(asked(&at, Encryption::Always, None).unwrap(), json!(true));
         assert_eq!(
             asked(&at, Encryption::Always, Some(&own)).unwrap(),
             json!(true)
@@ -106,13 +103,13 @@ async fn node_is_verified_against_its_ca() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn client_falls_back_to_plain_http_unless_tls_is_required() {
+async fn client_does_not_fall_back_to_plain_http() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let at = listener.local_addr().expect("an address").to_string();
     let routes = Router::new().route("/source", get(|| async { Json(1) }));
     tokio::spawn(async { axum::serve(listener, routes).await });
     let asks = move || {
-        assert_eq!(asked(&at, Encryption::IfPossible, None).unwrap(), json!(1));
+        assert_eq!(asked(&at, Encryption::Never, None).unwrap(), json!(1));
         let refused = asked(&at, Encryption::Always, None)
             .expect_err("no encryption")
             .to_string();
@@ -193,25 +190,10 @@ async fn refusing_node(
         }
     };
     let routes = Router::new()
-        .route("/handover", post(change))
+        .route("/v1/rejoin", post(change))
         .route("/status", get(Json(status(leader))));
     tokio::spawn(async { axum::serve(listener, routes).await });
     (at, attempts)
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn error_of_an_older_node_needs_no_code() {
-    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let at = listener.local_addr().expect("an address").to_string();
-    let error = Json(json!({ "error": "node 2 is a voter already" }));
-    let routes = Router::new().route("/handover", post((StatusCode::SERVICE_UNAVAILABLE, error)));
-    tokio::spawn(async { axum::serve(listener, routes).await });
-    let call = move || {
-        let client = Client::new(at.clone(), at, Encryption::Never, None, None, None);
-        client.expect("a client").call(&endpoints::HANDOVER).err()
-    };
-    let error = tokio::task::spawn_blocking(call).await.expect("no panic");
-    assert_eq!(error.expect("refused").code(), ErrorCode::AlreadyVoter);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -240,7 +222,7 @@ async fn only_a_request_without_effect_is_repeated_after_an_election() {
                 leader_timeout,
                 ..client.expect("a client")
             };
-            client.call(&endpoints::HANDOVER)
+            client.call(&endpoints::REJOIN)
         };
         let result = tokio::task::spawn_blocking(change).await.expect("no panic");
         let result = result.map(drop).map_err(|error| error.code());

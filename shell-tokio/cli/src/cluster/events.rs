@@ -44,7 +44,7 @@ pub(crate) struct EventsArgs {
     #[arg(long, value_name = "COUNT")]
     limit: Option<usize>,
     /// Keep printing new events; with --json, one object per line
-    #[arg(long, short, alias = "watch")]
+    #[arg(long, short)]
     follow: bool,
 }
 

@@ -1,8 +1,6 @@
 //! Implements `kingbus leader`.
 
-use std::time::{Duration, Instant};
-
-use anyhow::{Context as _, Result, anyhow, bail};
+use anyhow::{Context as _, Result, bail};
 use clap::Subcommand;
 use kingbus_admin_api::cluster::LeaderTransfer;
 use kingbus_admin_api::endpoints;
@@ -15,9 +13,6 @@ use crate::client::node_args::NodeArgs;
 use crate::status::fetch_status;
 use crate::terminal::output::done;
 use crate::terminal::stall::StallArgs;
-
-/// How long the command waits for the node to see the new leader.
-const NEW_LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) const TRANSFER_STALL: &str =
     "Semi-sync commits wait briefly while a new leader connects to the source.";
@@ -61,14 +56,8 @@ impl LeaderCommand {
                 if !stall.proceed(transfer_stall(&client, |_| true))? {
                     return Ok(());
                 }
-                let leader = match id {
-                    Some(id) => client
-                        .call(
-                            &endpoints::TRANSFER_LEADERSHIP.body(&LeaderTransfer { to: Some(id) }),
-                        )
-                        .map(|_| id)?,
-                    None => transfer_to_any(&client)?,
-                };
+                let request = endpoints::TRANSFER_LEADERSHIP.body(&LeaderTransfer { to: id });
+                let leader = client.call(&request)?.parse()?.leader;
                 done(
                     &format!("Node {leader} is now the leader."),
                     json!({ "leader": leader }),
@@ -102,20 +91,4 @@ pub(super) fn transfer_stall(
     let status = fetch_status(client)?.status;
     let waits = leaders_source(&status).commits == Commits::Quorum;
     Ok((waits && status.leader.is_some_and(replaces)).then(|| TRANSFER_STALL.to_owned()))
-}
-
-/// Returns the new leader. Uses the endpoint that older nodes have too, as a rolling upgrade needs.
-fn transfer_to_any(client: &Client) -> Result<u64> {
-    let old = fetch_status(client)?.status.leader;
-    client.call(&endpoints::HANDOVER)?;
-    let deadline = Instant::now() + NEW_LEADER_TIMEOUT;
-    while Instant::now() < deadline {
-        match fetch_status(client)?.status.leader {
-            Some(leader) if Some(leader) != old => return Ok(leader),
-            Some(_) | None => std::thread::sleep(Duration::from_millis(50)),
-        }
-    }
-    Err(anyhow!(
-        "leadership was transferred, but this node has not seen the new leader yet"
-    ))
 }

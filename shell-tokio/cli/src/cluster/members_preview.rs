@@ -6,7 +6,6 @@ use anyhow::{Context as _, Result, anyhow, bail};
 use kingbus_admin_api::cluster::{Change, NodeStatus};
 use kingbus_admin_api::endpoints;
 use kingbus_api::alert::Severity;
-use kingbus_api::refusal::ErrorCode;
 use kingbus_api::states::MemberRole;
 use kingbus_api::streams::{DEFAULT, Overview, StreamOverview, StreamState};
 use kingbus_base::types::NodeId;
@@ -28,13 +27,8 @@ pub(crate) fn removal(client: &Client, removed: &[u64], promoted: &[u64]) -> Res
         return Ok(text);
     }
     let changes = removed.iter().copied().map(Change::Remove).collect();
-    match client.call(&endpoints::CHECK_MEMBERS.body(&changes)) {
-        Ok(_) => Ok(text),
-        Err(error) if error.code() == ErrorCode::NotFound => {
-            Ok(text + "This node's version cannot check beforehand whether a stream needs them.\n")
-        }
-        Err(error) => Err(error.into()),
-    }
+    client.call(&endpoints::CHECK_MEMBERS.body(&changes))?;
+    Ok(text)
 }
 
 /// Like [`removal`], for a node that is drained first if it is running.

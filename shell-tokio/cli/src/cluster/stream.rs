@@ -47,7 +47,6 @@ pub(crate) enum StreamCommand {
     /// List the streams, with their nodes, sources and lag
     List(ClusterArgs),
     /// Create a stream, with a source if --host and --user are given
-    #[command(alias = "create")]
     Add {
         #[command(flatten)]
         stream: Target,
@@ -85,7 +84,6 @@ pub(crate) enum StreamCommand {
         node: u64,
     },
     /// Delete a stream with its binlog, accounts, consumers and sinks. Its archive is kept
-    #[command(alias = "delete")]
     Remove {
         #[command(flatten)]
         stream: Target,
@@ -113,15 +111,13 @@ pub(crate) struct PlaceArgs {
     #[arg(long, value_name = "N")]
     copies: Option<usize>,
     /// Wait for the change to complete [default: true]
-    #[arg(long, boolean(), conflicts_with = "no_wait")]
+    #[arg(long, boolean())]
     wait: Option<bool>,
-    #[arg(long, hide = true)]
-    no_wait: bool,
 }
 
 impl PlaceArgs {
     fn waits(&self) -> bool {
-        self.wait.unwrap_or(!self.no_wait)
+        self.wait.unwrap_or(true)
     }
 }
 

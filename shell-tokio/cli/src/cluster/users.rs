@@ -31,12 +31,7 @@ pub(crate) enum UsersCommand {
         #[arg(long, value_name = "FILE")]
         password_file: Option<PathBuf>,
         /// Comma-separated list of replicate, monitor, query and admin
-        #[arg(
-            long,
-            alias = "rights",
-            value_delimiter = ',',
-            default_value = "replicate,monitor"
-        )]
+        #[arg(long, value_delimiter = ',', default_value = "replicate,monitor")]
         privileges: Vec<String>,
         /// Require TLS (ssl) or a client certificate (x509)
         #[arg(long, value_name = "LEVEL")]
@@ -47,7 +42,6 @@ pub(crate) enum UsersCommand {
         plugin: Option<String>,
     },
     /// Change an account's password. Without a password, one is generated and printed
-    #[command(alias = "password")]
     SetPassword {
         #[command(flatten)]
         node: NodeArgs,

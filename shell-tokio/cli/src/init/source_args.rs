@@ -29,7 +29,7 @@ pub(crate) struct SourceArgs {
     #[arg(long, value_name = "FILE")]
     source_password_file: Option<PathBuf>,
     /// Where to start replicating: earliest, latest, or after a GTID set [default: earliest]
-    #[arg(long = "after", alias = "start", value_name = "POSITION")]
+    #[arg(long = "after", value_name = "POSITION")]
     start: Option<String>,
     /// disabled, preferred, required, verify_ca or verify_identity, as with mysql [default: preferred, or
     /// verify_ca with --ssl-ca]
@@ -51,10 +51,8 @@ pub(crate) struct SourceArgs {
     #[arg(long)]
     get_public_key: bool,
     /// Test the source before writing the configuration [default: true]
-    #[arg(long, boolean(), conflicts_with = "no_check")]
+    #[arg(long, boolean())]
     check: Option<bool>,
-    #[arg(long, hide = true)]
-    no_check: bool,
     /// The kingbus 0.8 node's password, used if no other is given.
     #[arg(skip)]
     pub known_password: Option<Secret>,
@@ -68,7 +66,7 @@ pub(crate) struct SourceArgs {
 
 impl SourceArgs {
     pub(super) fn is_checked(&self) -> bool {
-        self.check.unwrap_or(!self.no_check)
+        self.check.unwrap_or(true)
     }
 
     /// Returns the password, if one was given.

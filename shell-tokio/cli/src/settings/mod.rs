@@ -8,7 +8,6 @@ mod file;
 use anyhow::{Context as _, Result, ensure};
 use clap::Subcommand;
 use kingbus_admin_api::endpoints;
-use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_settings::HEADER;
 use serde_json::Value;
 
@@ -58,18 +57,7 @@ fn export(node: &NodeArgs) -> Result<()> {
 }
 
 fn fetch(client: &Client) -> Result<String, ClientError> {
-    match client.call(&endpoints::EXPORT_SETTINGS) {
-        Ok(json) => Ok(json.parse()?.toml),
-        // A node that knows the route also knows its default stream.
-        Err(error) if error.code() == ErrorCode::NotFound && client.is_for_default_stream() => {
-            let text = "This node runs a version without `kingbus settings`. Upgrade it.";
-            Err(ClientError::Refused(Refusal::new(
-                ErrorCode::UpgradeRequired,
-                text,
-            )))
-        }
-        Err(error) => Err(error),
-    }
+    Ok(client.call(&endpoints::EXPORT_SETTINGS)?.parse()?.toml)
 }
 
 /// Prints the parts of several streams as one file.

@@ -9,7 +9,7 @@ use kingbus_admin_api::source::NewCandidate;
 use kingbus_api::failover::{CheckCode, FailoverStatus};
 
 use super::failover::last_summary;
-use super::{SourceArgs, failover_text};
+use super::{ConnectionArgs, failover_text};
 use crate::client::node_args::NodeArgs;
 use crate::client::{Client, Json};
 use crate::terminal::confirm::store_settings;
@@ -31,19 +31,14 @@ pub(crate) enum CandidatesCommand {
 }
 
 #[derive(Debug, Args)]
-#[command(mut_arg("host", |host| host.hide(true)))]
 pub(crate) struct AddArgs {
     #[command(flatten)]
     node: NodeArgs,
     /// The MySQL server, or the name of SRV records that list several
-    #[arg(
-        value_name = "HOST[:PORT]",
-        required_unless_present = "host",
-        conflicts_with = "host"
-    )]
-    server: Option<String>,
+    #[arg(value_name = "HOST[:PORT]")]
+    server: String,
     #[command(flatten)]
-    source: Box<SourceArgs>,
+    connection: Box<ConnectionArgs>,
     /// Store the settings even if the server rejects them or looks unrelated
     #[arg(long)]
     force: bool,
@@ -86,13 +81,12 @@ impl CandidatesCommand {
             CandidatesCommand::Add(AddArgs {
                 node,
                 server,
-                mut source,
+                connection,
                 priority,
                 force,
             }) => {
-                source.host = server.or(source.host);
                 let body = NewCandidate {
-                    server: source.body()?,
+                    server: connection.body(Some(server))?,
                     priority,
                 };
                 store_settings(&node.client()?, force, |precheck| {

@@ -24,7 +24,6 @@ use crate::terminal::output::{detail, done, message, response};
 #[derive(Debug, Subcommand)]
 pub(crate) enum FailoverCommand {
     /// Show the failover policy, the fence, and the current and last operation
-    #[command(alias = "status")]
     Show(NodeArgs),
     /// Enable automatic failover. Options that are omitted are turned off
     Enable {
@@ -92,7 +91,7 @@ impl FailoverCommand {
     }
 }
 
-/// Returns the summary of the last operation. An older node has none.
+/// Returns the summary of the last operation.
 pub(super) fn last_summary(client: &Client) -> Option<TimelineEvent> {
     let query = EventsQuery {
         kind: Some(EventKind::Summary.to_string()),

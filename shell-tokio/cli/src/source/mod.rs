@@ -20,9 +20,6 @@ use kingbus_platform::config::new_source::NewSource;
 use kingbus_platform::config::{parse_start, user_input};
 use serde_json::Value;
 
-use self::candidates::{AddArgs, CandidatesCommand, RemoveArgs};
-use self::failover::{FailoverCommand, SwitchoverArgs};
-use self::policy::PromotionArgs;
 use super::binlog::listings;
 use super::booleans::BooleanArg as _;
 use super::client::node_args::NodeArgs;
@@ -81,43 +78,27 @@ pub(crate) enum SourceCommand {
     /// Resume replication, like START REPLICA
     Resume(NodeArgs),
     /// Remove the source's settings. The stored binlog is kept and served
-    #[command(alias = "stop")]
     Unset {
         #[command(flatten)]
         node: NodeArgs,
         #[command(flatten)]
         stall: StallArgs,
     },
-    // The released spellings of `candidates`, `failover` and `switchover`.
-    #[command(hide = true)]
-    Candidates(NodeArgs),
-    #[command(hide = true)]
-    Add(AddArgs),
-    #[command(hide = true)]
-    Remove(RemoveArgs),
-    #[command(hide = true)]
-    Failover {
-        #[command(flatten)]
-        node: NodeArgs,
-        #[arg(long, required_unless_present = "off")]
-        after: Option<String>,
-        #[command(flatten)]
-        promotion: PromotionArgs,
-        #[arg(long, conflicts_with_all = ["after", "promote"])]
-        off: bool,
-    },
-    #[command(hide = true)]
-    Switch(SwitchoverArgs),
-    #[command(hide = true)]
-    SkipHook(NodeArgs),
 }
 
-/// The connection settings of a source or a candidate.
+/// The host and the connection settings of a source.
 #[derive(Debug, Args)]
 pub(crate) struct SourceArgs {
     /// Host name or IP address
     #[arg(long)]
     pub(crate) host: Option<String>,
+    #[command(flatten)]
+    connection: ConnectionArgs,
+}
+
+/// The connection settings of a source or a candidate.
+#[derive(Debug, Args)]
+struct ConnectionArgs {
     /// TCP port [default: 3306]
     #[arg(long)]
     port: Option<u16>,
@@ -128,13 +109,11 @@ pub(crate) struct SourceArgs {
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
     /// Where an empty cluster starts replicating: earliest, latest, or after a GTID set [default: earliest]
-    #[arg(long = "after", alias = "start", value_name = "POSITION")]
+    #[arg(long = "after", value_name = "POSITION")]
     start: Option<String>,
     /// Acknowledge transactions as a semi-sync replica [default: true]
-    #[arg(long, boolean(), conflicts_with = "no_semi_sync")]
+    #[arg(long, boolean())]
     semi_sync: Option<bool>,
-    #[arg(long, hide = true)]
-    no_semi_sync: bool,
     /// Connection compression: zlib, zstd, uncompressed, or a comma-separated list in order of preference
     /// [default: uncompressed]
     #[arg(long, value_name = "ALGORITHMS")]
@@ -155,16 +134,12 @@ pub(crate) struct SourceArgs {
     /// Private key of the client certificate
     #[arg(long, value_name = "FILE")]
     ssl_key: Option<PathBuf>,
-    #[arg(long, hide = true, conflicts_with_all = ["ssl_cert", "ssl_key"])]
-    no_ssl_cert: bool,
     /// The source's RSA public key (public_key.pem), which encrypts the password when TLS is not used
     #[arg(long, value_name = "FILE")]
     public_key: Option<PathBuf>,
     /// Accept any RSA public key that the source sends. Use only on a trusted network
     #[arg(long, boolean())]
     get_public_key: Option<bool>,
-    #[arg(long, hide = true, conflicts_with_all = ["public_key", "get_public_key"])]
-    no_public_key: bool,
     /// Remove settings: ssl-cert with its key, or public-key
     #[arg(
         long,
@@ -177,9 +152,7 @@ pub(crate) struct SourceArgs {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Removable {
-    #[value(alias = "ssl_cert")]
     SslCert,
-    #[value(alias = "public_key")]
     PublicKey,
 }
 
@@ -215,17 +188,6 @@ impl SourceCommand {
                 client.call(&endpoints::UNSET_SOURCE)?;
                 message("Removed the source.")
             }
-            SourceCommand::Candidates(node) => CandidatesCommand::List(node).run(),
-            SourceCommand::Add(add) => CandidatesCommand::Add(add).run(),
-            SourceCommand::Remove(remove) => CandidatesCommand::Remove(remove).run(),
-            SourceCommand::Failover {
-                node,
-                after,
-                promotion,
-                ..
-            } => policy::set_policy(&node, after.as_deref(), &promotion),
-            SourceCommand::Switch(switchover) => switchover.run(),
-            SourceCommand::SkipHook(node) => FailoverCommand::SkipHook(node).run(),
             SourceCommand::Pause { node, stall } => {
                 let client = node.client()?;
                 if !stall
@@ -323,9 +285,6 @@ fn check_settings(client: &Client, body: &NewSource, force: bool) -> Result<()> 
         Err(error) if error.code() == ErrorCode::Unavailable => {
             note(&format!("warning: these settings do not work yet: {error}"));
         }
-        Err(error) if error.code() == ErrorCode::NotFound => {
-            note("warning: this node is too old to check the settings. Try `kingbus source test`");
-        }
         Err(error) => return Err(error.into()),
     }
     Ok(())
@@ -419,14 +378,14 @@ fn changes(before: &Value, after: &Value) -> String {
 impl SourceArgs {
     /// Whether the options describe a source from scratch.
     fn is_complete(&self) -> bool {
-        self.host.is_some() && self.user.is_some()
+        self.host.is_some() && self.connection.user.is_some()
     }
 
     /// Builds the source of a new stream, if any of its options is given.
     pub(crate) fn optional_body(&self) -> Result<Option<NewSource>> {
         let mut body = self.body()?;
         let password = body.password.take();
-        let is_given = self.password_file.is_some() || !is_unset(&body);
+        let is_given = self.connection.password_file.is_some() || !is_unset(&body);
         match is_given && !self.is_complete() {
             true => Err(anyhow!(
                 "A source needs --host and --user. The stream's own port is --listen-port."
@@ -437,16 +396,22 @@ impl SourceArgs {
 
     /// Builds a request with the given options only.
     pub(crate) fn body(&self) -> Result<NewSource> {
+        self.connection.body(self.host.clone())
+    }
+}
+
+impl ConnectionArgs {
+    fn body(&self, host: Option<String>) -> Result<NewSource> {
         if let Some(start) = &self.start {
             parse_start(start).context("--after")?;
         }
         let variable = "KINGBUS_SOURCE_PASSWORD";
         let password = secret(self.password_file.as_ref(), "--password-file", variable)?;
-        if password.is_none() && self.is_complete() {
+        if password.is_none() && host.is_some() && self.user.is_some() {
             bail!("a password is required. Use --password-file FILE, or set {variable}");
         }
-        let removes_certificate = self.no_ssl_cert || self.unset.contains(&Removable::SslCert);
-        let removes_public_key = self.no_public_key || self.unset.contains(&Removable::PublicKey);
+        let removes_certificate = self.unset.contains(&Removable::SslCert);
+        let removes_public_key = self.unset.contains(&Removable::PublicKey);
         if removes_certificate && self.ssl_cert.is_some()
             || removes_public_key && self.public_key.is_some()
         {
@@ -454,7 +419,7 @@ impl SourceArgs {
         }
         let options = NewSource {
             start: self.start.clone(),
-            semi_sync: self.semi_sync.or(self.no_semi_sync.then_some(false)),
+            semi_sync: self.semi_sync,
             compression_algorithms: self.compression_algorithms.clone(),
             zstd_compression_level: self.zstd_compression_level,
             ssl_mode: self.ssl_mode.clone(),
@@ -471,7 +436,7 @@ impl SourceArgs {
         let is_meant = self.password_file.is_some() || self.user.is_some() || is_unset(&options);
         let password = password.filter(|_| is_meant);
         Ok(NewSource {
-            host: self.host.clone(),
+            host,
             port: self.port,
             user: self.user.clone(),
             password: password.map(|password| password.reveal().to_owned()),

@@ -53,7 +53,7 @@ pub(crate) struct StatusArgs {
     #[arg(long)]
     check: bool,
     /// Refresh every 2 seconds
-    #[arg(long, alias = "follow", conflicts_with = "check")]
+    #[arg(long, conflicts_with = "check")]
     watch: bool,
 }
 

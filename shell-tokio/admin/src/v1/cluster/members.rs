@@ -21,7 +21,7 @@ use crate::server::signature::JsonBody;
 use crate::{Port, bad_request, node_refusal};
 
 /// How long a node waits to see the new leader after a transfer.
-const NEW_LEADER_TIMEOUT: Duration = Duration::from_secs(3);
+const NEW_LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Port {
     /// Parses and validates the membership changes in a request body.
@@ -162,19 +162,6 @@ pub(crate) async fn begin_change(
     let this = port.clone();
     port.begin("change the membership".to_owned(), async move {
         this.change_members(changes).await.map(|()| String::new())
-    })
-}
-
-/// Serves `POST /v1/handover`.
-pub(crate) async fn begin_handover(port: Port) -> Result<Started, Response> {
-    let this = port.clone();
-    info!("request to transfer leadership");
-    port.begin("transfer leadership".to_owned(), async move {
-        let requests = this.node().await?;
-        requests
-            .transfer_leadership(None)
-            .await
-            .map(|()| String::new())
     })
 }
 

@@ -50,10 +50,8 @@ pub(crate) struct ChangesArgs {
     #[arg(long, value_name = "NAME")]
     consumer: Option<String>,
     /// Store the consumer's position [default: true]
-    #[arg(long, boolean(), requires = "consumer", conflicts_with = "no_save")]
+    #[arg(long, boolean(), requires = "consumer")]
     save: Option<bool>,
-    #[arg(long, hide = true, requires = "consumer")]
-    no_save: bool,
     /// Stop after an SCN or GTID, before a time or FILE:OFFSET, or at latest [default: never]
     #[arg(long, value_name = "POSITION")]
     until: Option<String>,
@@ -143,8 +141,7 @@ impl ChangesArgs {
             exclude_columns: self.exclude_columns.clone(),
             errors: self.skip_errors.then(|| "skip".to_owned()),
             format: self.format.clone(),
-            // Older nodes refuse this parameter.
-            lines: lines.filter(|lines| *lines != "all").map(str::to_owned),
+            lines: lines.map(str::to_owned),
             keys: self.keys,
             schema: self.schema,
             xa: self.xa.clone(),
@@ -284,7 +281,7 @@ impl Consumer<'_> {
 
     /// Stores the position of what has been written.
     fn save(&mut self, node: &Client) -> Result<(), Failure> {
-        let saves = self.args.save.unwrap_or(!self.args.no_save);
+        let saves = self.args.save.unwrap_or(true);
         let name = self.args.consumer.as_ref().filter(|_| saves);
         let (Some(name), Some(position)) = (name, self.printer.position()) else {
             return Ok(());

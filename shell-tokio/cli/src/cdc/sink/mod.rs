@@ -86,7 +86,6 @@ pub(crate) enum SinkCommand {
         dry_run: bool,
     },
     /// Acknowledge stale tables and dead letters, once you have repaired or accepted the difference
-    #[command(alias = "acknowledge")]
     Ack(StaleArgs),
     /// Remove a sink and its position. Topics are kept
     Remove {

@@ -62,7 +62,7 @@ pub(crate) struct RecoverArgs {
     #[arg(value_parser = |id: &str| id.trim().parse::<u64>())]
     survivors: Vec<u64>,
     /// Start a new cluster from this node, and recover every stream that has lost its quorum
-    #[arg(long, alias = "begin")]
+    #[arg(long)]
     force_new_cluster: bool,
     #[command(flatten)]
     confirm: ConfirmArgs,
