@@ -145,8 +145,8 @@ impl Kind {
                 "ambiguous-setting",
                 Warning,
                 "This retention limit is not enforced, so the disk may fill up.",
-                "Run `kingbus check-config` on the node to see both interpretations. Write the one you \
-                 mean, and reload the configuration with SIGHUP.",
+                "Only a 1.2 node raises this, and it will not start once it is upgraded. Run `kingbus \
+                 check-config` there, write the value that you mean, and reload with SIGHUP.",
             ),
             Kind::ClusterMismatch => (
                 "stranger",

@@ -80,8 +80,6 @@ pub struct NodeOptions {
     pub hooks: HookOptions,
     /// What a candidate needs to replicate from this node.
     pub logins: LoginRules,
-    /// The configuration keys that are ignored because their values are ambiguous.
-    pub ambiguous: AmbiguousKeys,
     /// The CRC32C of the peer address that this node advertises.
     #[serde(default)]
     pub address_crc: Option<u32>,
@@ -101,31 +99,6 @@ pub struct SharedSettings {
     pub has_hook_url: bool,
 }
 
-/// For each of [`AmbiguousKeys::NAMES`], whether its value is ambiguous.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AmbiguousKeys([bool; 4]);
-
-impl AmbiguousKeys {
-    /// The keys whose ambiguous values earlier releases accepted, so that a node must start with them.
-    pub const NAMES: [&str; 4] = [
-        "retain_bytes",
-        "retain_grace_bytes",
-        "retain_for",
-        "scrub_within",
-    ];
-
-    /// Selects the keys for which `is_ambiguous` holds.
-    pub fn matching(is_ambiguous: impl Fn(&str) -> bool) -> AmbiguousKeys {
-        AmbiguousKeys(AmbiguousKeys::NAMES.map(is_ambiguous))
-    }
-
-    /// Returns the names of the selected keys.
-    pub fn names(self) -> Vec<&'static str> {
-        let all = AmbiguousKeys::NAMES.into_iter().zip(self.0);
-        all.filter_map(|(name, is)| is.then_some(name)).collect()
-    }
-}
-
 impl Default for NodeOptions {
     fn default() -> NodeOptions {
         NodeOptions {
@@ -138,7 +111,6 @@ impl Default for NodeOptions {
             rejoin_step: REJOIN_STEP,
             hooks: HookOptions::default(),
             logins: LoginRules::default(),
-            ambiguous: AmbiguousKeys::default(),
             address_crc: None,
             shared: None,
         }

@@ -33,11 +33,6 @@ pub async fn keep(config: watch::Sender<Arc<Config>>, manager: ServiceManager) {
     let mut reloads = 0;
     loop {
         warn_of_certificates(&config.borrow());
-        config
-            .borrow()
-            .ambiguous
-            .iter()
-            .for_each(|value| warn!("{value}"));
         let current = config.borrow().clone();
         tokio::select! {
             () = sleep(DAY) => {}

@@ -228,19 +228,13 @@ fn old_binlog_is_purged_only_while_free_space_is_low() {
 #[test]
 fn retention_changes_only_as_requested_and_confirmed() {
     let scratch = Scratch::new("confirmed");
-    let mut cluster = Cluster::prepare(&scratch, 1, false);
-    cluster.nodes[0].configure("retain_for = \"3M\"");
-    cluster.bootstrap();
+    let cluster = Cluster::start(&scratch, 1);
     let node = &cluster.nodes[0];
 
     let limits = || {
         let status = node.status().expect("a status");
         ["bytes", "seconds"].map(|name| status["retention"][name].as_u64())
     };
-    wait::until("the value is reported", || {
-        let alert = ("ambiguous-setting".to_owned(), Some(1));
-        node.alerts()?.contains(&alert).then_some(())
-    });
     assert_eq!(limits(), [None, None]);
 
     let set = |flags: &[&str]| {

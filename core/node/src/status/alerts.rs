@@ -77,12 +77,6 @@ impl Reporter<'_> {
         if let Some(text) = self.health.panics.alert_text(self.node) {
             add(Kind::RepeatedPanics, text);
         }
-        let ambiguous = self.node.config.options.ambiguous.names().join(", ");
-        if !ambiguous.is_empty() {
-            let text =
-                format!("Node {id} ignores ambiguous values in its configuration: {ambiguous}");
-            add(Kind::AmbiguousSetting, text);
-        }
         if let Some((_, text)) = self.peers.cluster_mismatch(self.node) {
             add(Kind::ClusterMismatch, text);
         }

@@ -10,7 +10,7 @@ use super::{Config, ConfigError};
 const SHELL: &str = "/bin/sh";
 
 impl Config {
-    /// Returns the ambiguous values, the listeners that share a port, and the paths that cannot work.
+    /// Returns the listeners that share a port, and the paths that cannot work.
     pub fn mistakes(&self) -> Vec<ConfigError> {
         let hook = self.hooks.command.as_deref().and_then(missing_program);
         let found = self.shared_ports().into_iter();
@@ -21,7 +21,7 @@ impl Config {
             key: key.to_owned(),
             text,
         });
-        self.ambiguous.iter().cloned().chain(found).collect()
+        found.collect()
     }
 
     fn shared_ports(&self) -> Vec<(&'static str, String)> {

@@ -66,8 +66,6 @@ pub struct Config {
     pub stream_threads: Option<usize>,
     /// Binlog retention, unless cluster-wide limits are set.
     pub limits: Limits,
-    /// The values that are ignored because they are ambiguous.
-    pub ambiguous: Vec<ConfigError>,
     /// Per-node options.
     pub options: NodeOptions,
     /// The MySQL port.

@@ -380,7 +380,7 @@ fn values_are_taken_as_people_write_them() {
 }
 
 #[test]
-fn ambiguous_retention_is_ignored_and_reported() {
+fn ambiguous_retention_is_refused() {
     for (keys, key, reading) in [
         ("retain_for = '3M'", "retain_for", "3 months"),
         ("retain_bytes = 20", "retain_bytes", "20 gigabytes"),
@@ -391,16 +391,7 @@ fn ambiguous_retention_is_ignored_and_reported() {
             "50 gigabytes",
         ),
     ] {
-        let config = read(&format!("{keys}\n{ALONE}")).expect("the node starts");
-        assert_eq!(config.limits, Limits::default(), "{keys}");
-        assert_eq!(config.options.ambiguous.names(), [key]);
-        let [mistake] = &config.mistakes()[..] else {
-            panic!("{keys}")
-        };
-        assert!(
-            mistake.key == key && mistake.text.contains(reading),
-            "{mistake}"
-        );
+        refused(&format!("{keys}\n{ALONE}"), &[key, reading]);
     }
 }
 

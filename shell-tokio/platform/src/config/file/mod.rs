@@ -16,9 +16,7 @@ use kingbus_base::checksum::crc32c;
 use kingbus_base::invalid::InvalidValue;
 use kingbus_binlog::gtid::Uuid;
 use kingbus_failover::{HookOptions, LoginRules};
-use kingbus_node::config::{
-    AmbiguousKeys, NodeOptions, REPLICA_PASSWORD_BYTES_MAX, SEGMENT_BYTES_DEFAULT,
-};
+use kingbus_node::config::{NodeOptions, REPLICA_PASSWORD_BYTES_MAX, SEGMENT_BYTES_DEFAULT};
 use kingbus_node::members::rejoin::REJOIN_STEP;
 use kingbus_protocol::compression::{Algorithms, CompressionSettings};
 
@@ -102,9 +100,6 @@ pub(super) fn parse(
         serves_alone,
         learner_bytes_s: quantities.learner_bytes_s,
         scrub_s: quantities.scrub_s,
-        ambiguous: AmbiguousKeys::matching(|key| {
-            quantities.ambiguous.iter().any(|one| one.key == key)
-        }),
         rejoins,
         rejoin_step: REJOIN_STEP,
         address_crc: cluster
@@ -138,7 +133,6 @@ pub(super) fn parse(
         client_memory_bytes: at.client_memory(file.client_memory)?,
         stream_threads: file.stream_threads,
         limits: quantities.limits,
-        ambiguous: quantities.ambiguous,
         options,
         replicas,
         admin: at.admin(file.admin)?,

@@ -2,7 +2,7 @@
 
 use kingbus_api::input::{InputError, duration, is_unlimited, size};
 use kingbus_api::retention::{GRACE_BYTES_DEFAULT, Limits};
-use kingbus_node::config::{AmbiguousKeys, LEARNER_BYTES_S_DEFAULT, SCRUB_S_DEFAULT};
+use kingbus_node::config::{LEARNER_BYTES_S_DEFAULT, SCRUB_S_DEFAULT};
 use toml::Value;
 
 use super::ConfigReader;
@@ -16,8 +16,6 @@ pub(super) struct Quantities {
     pub(super) limits: Limits,
     pub(super) learner_bytes_s: u64,
     pub(super) scrub_s: u64,
-    /// The values that are ignored, with both of their readings.
-    pub(super) ambiguous: Vec<ConfigError>,
 }
 
 type Parse = fn(&str) -> Result<u64, InputError>;
@@ -30,20 +28,10 @@ impl ConfigReader<'_> {
     }
 
     pub(super) fn quantities(&self, file: &File) -> Result<Quantities, ConfigError> {
-        let mut ambiguous = Vec::new();
-        let mut read =
-            |key: &str, text: Option<String>, parse: Parse| match text.map(|text| parse(&text)) {
-                None => Ok(None),
-                Some(Ok(value)) => Ok(Some(value)),
-                Some(Err(InputError::Ambiguous(text))) if AmbiguousKeys::NAMES.contains(&key) => {
-                    ambiguous.push(self.error(
-                        key,
-                        format!("{text}. Until then, the node ignores this key"),
-                    ));
-                    Ok(None)
-                }
-                Some(Err(error)) => Err(self.error(key, error)),
-            };
+        let read = |key: &str, text: Option<String>, parse: Parse| {
+            let value = text.map(|text| parse(&text));
+            value.transpose().map_err(|error| self.error(key, error))
+        };
         let limit = |text: Option<String>| text.filter(|text| !is_unlimited(text));
         let bytes = read(
             "retain_bytes",
@@ -77,18 +65,15 @@ impl ConfigReader<'_> {
                 "too slow for a new node to catch up. Use 1MB or more",
             ));
         }
-        // With an unknown grace, the size limit could delete what a lagging reader was meant to get.
-        let is_grace_known = grace.is_some() || file.retain_grace_bytes.is_none();
         Ok(Quantities {
             limits: Limits {
-                bytes: bytes.filter(|_| is_grace_known),
+                bytes,
                 seconds,
                 held_bytes: grace.unwrap_or(GRACE_BYTES_DEFAULT),
                 ..Limits::default()
             },
             learner_bytes_s: rate.unwrap_or(LEARNER_BYTES_S_DEFAULT),
             scrub_s: scrub_s.unwrap_or(SCRUB_S_DEFAULT),
-            ambiguous,
         })
     }
 }
