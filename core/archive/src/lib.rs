@@ -41,8 +41,8 @@ mod verifier;
 pub use self::archiver::{Archiver, Cleanup};
 pub use self::backlog::{Backlog, BacklogMonitor, Notice};
 pub use self::backups::{
-    Backup, BackupPolicy, BackupState, Backups, Drill, DrillResult, ListedBackup, Method, Recovery,
-    Window,
+    Backup, BackupPolicy, BackupState, BackupWarning, Backups, Caveat, ChoiceError, Drill,
+    DrillOutcome, DrillResult, DrillVerdict, Eligible, ListedBackup, Method, Recovery, Window,
 };
 pub use self::contents::{Contents, Corruption, ManifestRead, Recoverable};
 pub use self::excerpt::{Bound, Excerpt};

@@ -25,8 +25,8 @@ pub struct Subject {
     pub logged: GtidSet,
     /// Its backup must have at least these transactions.
     pub gtids: GtidSet,
-    /// Why its backup may be wrong.
-    pub caveat: Option<String>,
+    /// Whether its rows are known to differ from the source's.
+    pub differs: bool,
 }
 
 /// How to dump it. The shell adds the connection options.
@@ -77,9 +77,7 @@ impl Subject {
                 logged.clone()
             },
             logged,
-            caveat: differs
-                .filter(|_| cluster.source != *server)
-                .map(|_| format!("the rows of {server} were known to differ from the source's")),
+            differs: differs.is_some() && cluster.source != *server,
             seen,
         })
     }

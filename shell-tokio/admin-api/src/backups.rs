@@ -35,7 +35,7 @@ pub struct BackupStatus {
     pub gtids: GtidSet,
     /// Why it cannot be rolled forward to the end of the binlog. None: it is usable.
     pub problem: Option<String>,
-    /// Why it may fail to roll forward, although its tool has succeeded.
+    /// Why it may fail to roll forward, although its tool has succeeded. None once it has passed a drill.
     pub caveat: Option<String>,
     /// Its last drill.
     pub drill: Option<DrillStatus>,
@@ -74,7 +74,7 @@ impl ArchiveStatus {
                 stored_bytes: backup.stored_bytes(),
                 gtids: backup.gtids.clone(),
                 problem: recovery.state(listed).problem(),
-                caveat: backup.caveat.clone(),
+                caveat: backups.caveat(backup).map(str::to_owned),
                 drill: backups.last_drill_of(backup).map(|drill| (&**drill).into()),
             }
         };

@@ -29,6 +29,10 @@ fn drill_records_its_result(version: Version) {
     let first = stage.empty_server("first");
     drill(source, "").expect(1, "is a source");
     drill(&first, "--source-user nobody").expect(1, "Cannot log in to the source");
+    let partial = stage.empty_server("partial");
+    let result = drill(&partial, "--tables shop.orders --json").expect(0, "is not recorded");
+    assert_eq!(result.json()["recorded"], false);
+    assert!(stage.status()["last_drill"].is_null());
     drill(&first, "").expect(0, "restores to the source's rows");
     assert!(first.row::<mysql::Row>("SHOW REPLICA STATUS").is_none());
     stage.wait_alerts(&[]);
@@ -63,7 +67,7 @@ fn slow_known_difference_outlasts_a_partial_drill_and_is_shown_by_a_restore() {
     };
     run("backups drill", "first").expect(1, "shop.sizes");
     run("backups drill --tables shpo.*", "typo").expect(1, "matches none");
-    run("backups drill --tables shop.orders", "second").expect(0, "An earlier drill found");
+    run("backups drill --tables shop.orders", "second").expect(0, "is not recorded");
     assert_eq!(stage.status()["last_drill"]["result"], "different");
     run("restore --from-backup --through latest --dry-run", "third")
         .expect(0, "`sizes`.`f`, are rounded")

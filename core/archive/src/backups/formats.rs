@@ -45,7 +45,8 @@ pub enum Method {
     External,
 }
 
-/// The record of an attempt to restore a backup and compare it with the source.
+/// The record of an attempt to restore a backup and compare it with the source. [`Drill::verdict`] says what
+/// it proves.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Drill {
     /// [`FORMAT`](crate::FORMAT).

@@ -10,17 +10,23 @@
 //! Corruption that keeps a piece's size shows only when the piece is read. The reader then leaves a marker,
 //! so that every listing shows it.
 
+mod choice;
+mod drills;
 mod formats;
 mod recovery;
 #[cfg(test)]
 mod tests;
+mod warnings;
 
 use std::sync::Arc;
 
 use kingbus_binlog::gtid::GtidSet;
 
+pub use self::choice::{ChoiceError, Eligible};
+pub use self::drills::{DrillOutcome, DrillVerdict};
 pub use self::formats::{Backup, Drill, DrillResult, Method};
 pub use self::recovery::{BackupPolicy, BackupState, Recovery, Window};
+pub use self::warnings::{BackupWarning, Caveat};
 use crate::{Corruption, ManifestRead, ObjectKind, ObjectName, Objects};
 
 /// The backups and drills of one listing, oldest first.
@@ -106,20 +112,12 @@ impl Backups {
     }
 
     /// Returns the intact backups that have nothing after `target`, newest first.
-    pub fn before(&self, target: &GtidSet) -> impl Iterator<Item = &Arc<Backup>> {
+    fn before(&self, target: &GtidSet) -> impl Iterator<Item = &Arc<Backup>> {
         let intact = self.finished.iter().filter(|one| one.corruption.is_none());
         intact
             .rev()
             .map(|listed| &listed.backup)
             .filter(|backup| target.contains_set(&backup.gtids))
-    }
-
-    pub fn last_drill(&self) -> Option<&Arc<Drill>> {
-        self.drills.last()
-    }
-
-    pub fn last_drill_of(&self, backup: &Backup) -> Option<&Arc<Drill>> {
-        self.drills.iter().rfind(|one| one.backup == backup.name)
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use kingbus_api::alert::Kind;
 use kingbus_binlog::gtid::GtidSet;
 
-use super::{Backup, Backups, DrillResult, ListedBackup};
+use super::{Backup, BackupWarning, Backups, DrillVerdict, ListedBackup};
 use crate::{Contents, Corruption, LogState, Manifest, ObjectKind, ObjectName};
 
 /// An unfinished backup is deleted once nothing has been added to it for this long.
@@ -14,7 +14,7 @@ const ABANDONED_S: u64 = 86_400;
 /// A backup replaces older ones only this long after the leader has read it.
 const CHECK_VALID_S: u64 = 86_400;
 
-/// The records of older drills are deleted.
+/// The records of older drills are deleted, unless they decide about a backup.
 const DRILLS_KEPT: usize = 100;
 
 /// The backups of an archive, and the binlog that can be applied to them.
@@ -127,11 +127,9 @@ impl<'a> Recovery<'a> {
         self.usable().map(|listed| listed.backup.taken_s).max()
     }
 
-    /// Returns when a drill last found a restored backup equal to the source.
+    /// Returns when a drill last found all tables of a restored backup equal to the source.
     pub fn last_equal_drill_s(&self) -> Option<u64> {
-        let mut drills = self.backups.drills.iter();
-        let equal = drills.rfind(|drill| drill.result == DrillResult::Equal);
-        equal.map(|drill| drill.ended_s)
+        self.backups.last_passed_drill().map(|drill| drill.ended_s)
     }
 
     /// Returns the names of the backups to delete: those that are older than `keep_s`, and have a good
@@ -190,7 +188,11 @@ impl<'a> Recovery<'a> {
         let abandoned = unfinished
             .filter(|listed| listed.written_s.saturating_add(idle_s_max) < now_s)
             .flat_map(|listed| self.contents.objects_of_backup(&listed.backup.name));
-        let drills = self.backups.drills.iter().rev().skip(DRILLS_KEPT);
+        let old = self.backups.drills.iter().rev().skip(DRILLS_KEPT);
+        let drills = old.filter(|drill| {
+            let listed = self.backups.get(&drill.backup);
+            listed.and_then(|listed| self.backups.deciding_drill(&listed.backup)) != Some(*drill)
+        });
         abandoned
             .chain(drills.map(|drill| ObjectName::new(&drill.name, ObjectKind::Drill)))
             .collect()
@@ -234,17 +236,11 @@ impl<'a> Recovery<'a> {
             .collect()
     }
 
-    /// Whether a backup may take the place of older ones. A drill overrules its caveat.
+    /// Whether a backup may take the place of older ones.
     fn is_good(&self, listed: &ListedBackup) -> bool {
-        let drill = self.backups.last_drill_of(&listed.backup);
-        let is_trusted = match drill.map(|drill| drill.result) {
-            Some(DrillResult::Equal) => true,
-            Some(DrillResult::Different) => false,
-            Some(DrillResult::NotChecked) | None => {
-                listed.backup.caveat.is_none() && drill.is_none_or(|one| one.restore_s.is_some())
-            }
-        };
-        is_trusted && self.state(listed) == BackupState::Usable
+        let warnings = self.backups.warnings(&listed.backup);
+        !warnings.iter().any(BackupWarning::keeps_older_backups)
+            && self.state(listed) == BackupState::Usable
     }
 
     fn old_files(&self, keep_s: u64, unix_s: u64) -> &'a [Arc<Manifest>] {
@@ -297,7 +293,7 @@ impl<'a> Recovery<'a> {
 
     fn failed_drill(&self) -> Option<String> {
         let drill = self.backups.last_drill()?;
-        (drill.result != DrillResult::Equal).then(|| {
+        (drill.verdict() != DrillVerdict::Passed).then(|| {
             format!(
                 "The last drill, of {}, has the result '{}': {:.500}",
                 drill.backup,

@@ -1,9 +1,11 @@
-//! Tests expiry, the recovery window and the alerts. The nodes have purged the files 1 to 5.
+//! Tests expiry, drills, the choice of a backup, the recovery window and the alerts.
+//! The nodes have purged the files 1 to 5.
 
 use std::sync::Arc;
 
 use kingbus_api::alert::Kind;
 
+use super::DrillVerdict::{Different, Partial, Passed, RestoreFailed, Unfinished};
 use super::*;
 use crate::fixtures::{Storage, gtids, leader_from};
 use crate::{Archiver, Cleanup, Part};
@@ -46,17 +48,23 @@ fn add(storage: &mut Storage, backup: Backup) {
     storage.put(&format!("{name}.backup"), read(backup));
 }
 
-fn add_drill(storage: &mut Storage, backup: &str, result: DrillResult, ended_s: u64) {
+/// Adds a record as version 1.2 writes it.
+fn add_drill(storage: &mut Storage, backup: &str, verdict: DrillVerdict, ended_s: u64) {
+    let detail = match verdict {
+        Partial => "1 table(s), 1 row(s), with only the tables shop.tiny",
+        Passed | Unfinished | RestoreFailed | Different => "detail",
+    };
     let drill = Drill {
         format: 1,
         name: format!("d{ended_s}"),
         backup: backup.to_owned(),
-        result,
-        detail: String::new(),
+        result: verdict.result(),
+        detail: detail.to_owned(),
         ended_s,
-        restore_s: Some(1),
+        restore_s: (verdict != RestoreFailed).then_some(1),
         total_s: 2,
     };
+    assert_eq!(drill.verdict(), verdict);
     let read = ManifestRead::Drill(Arc::new(drill));
     storage.put(&format!("d{ended_s}.drill"), Some(read));
 }
@@ -111,7 +119,7 @@ fn last_good_backup_and_its_binlog_outlive_keep_for() {
         }),
         ("different in a drill", |storage| {
             add(storage, backup(6));
-            add_drill(storage, "k6", DrillResult::Different, 7_000);
+            add_drill(storage, "k6", Different, 7_000);
         }),
         ("of another history", |storage| {
             let gtids = gtids(1, 500);
@@ -160,7 +168,7 @@ fn replaced_backup_expires_before_its_binlog() {
     };
     successor.taken_s = 6_000;
     add(&mut storage, successor);
-    add_drill(&mut storage, "k3", DrillResult::Equal, 7_000);
+    add_drill(&mut storage, "k3", Passed, 7_000);
     storage.put("k3.checked", None);
     assert_eq!(
         deleted(&storage, Cleanup::Expired),
@@ -283,13 +291,171 @@ fn backups_and_drills_become_overdue() {
     let both = [Kind::BackupOverdue, Kind::DrillOverdue];
     assert_eq!(alerts(&storage, policy), both);
     add(&mut storage, backup(6));
-    add_drill(&mut storage, "k6", DrillResult::Equal, 7_000);
+    add_drill(&mut storage, "k6", Passed, 7_000);
     assert_eq!(alerts(&storage, policy), both);
 
     add(&mut storage, backup(7));
-    add_drill(&mut storage, "k7", DrillResult::NotChecked, 7_800);
+    add_drill(&mut storage, "k7", Unfinished, 7_800);
     let failed = [Kind::DrillOverdue, Kind::DrillFailed];
     assert_eq!(alerts(&storage, policy), failed);
-    add_drill(&mut storage, "k7", DrillResult::Equal, 7_900);
+    add_drill(&mut storage, "k7", Passed, 7_900);
     assert_eq!(alerts(&storage, policy), []);
+}
+
+/// Returns an archive with an expired backup, and a newer one that has had these drills.
+fn drilled(caveat: Option<Caveat>, verdicts: &[DrillVerdict]) -> Storage {
+    let mut storage = storage();
+    add(&mut storage, backup(2));
+    let caveat = caveat.map(|caveat| caveat.to_string());
+    add(
+        &mut storage,
+        Backup {
+            caveat,
+            ..backup(6)
+        },
+    );
+    storage.set_clock_s(7_000);
+    for (ended_s, verdict) in (7_000..).zip(verdicts) {
+        add_drill(&mut storage, "k6", *verdict, ended_s);
+    }
+    storage.put("k6.checked", None);
+    storage
+}
+
+fn is_replaced(storage: &Storage) -> bool {
+    deleted(storage, Cleanup::Expired).contains("k2.backup")
+}
+
+#[test]
+fn only_a_finished_drill_of_all_tables_passes() {
+    let compared = |has_difference, is_finished, is_filtered| DrillOutcome::Compared {
+        has_difference,
+        is_finished,
+        is_filtered,
+    };
+    for (outcome, verdict) in [
+        (compared(false, true, false), Passed),
+        (compared(false, true, true), Partial),
+        (compared(false, false, false), Unfinished),
+        (compared(false, false, true), Unfinished),
+        (compared(true, false, true), Different),
+        (DrillOutcome::NotCompared, Unfinished),
+        (DrillOutcome::RestoreFailed, RestoreFailed),
+    ] {
+        assert_eq!(DrillVerdict::of(outcome), verdict, "{outcome:?}");
+    }
+}
+
+#[test]
+fn incomplete_drill_does_not_let_the_last_good_backup_expire() {
+    let doubts: [(Option<Caveat>, &[DrillVerdict]); 4] = [
+        (Some(Caveat::PreparedXa), &[]),
+        (None, &[Different]),
+        (None, &[RestoreFailed]),
+        (None, &[Passed, Different, RestoreFailed]),
+    ];
+    for (caveat, earlier) in doubts {
+        for last in [Partial, Unfinished, Passed] {
+            let storage = drilled(caveat.clone(), &[earlier, &[last]].concat());
+            let case = format!("{caveat:?}, {earlier:?}, {last:?}");
+            assert_eq!(is_replaced(&storage), last == Passed, "{case}");
+            let contents = storage.contents();
+            let newer = contents.backups().named("k6").expect("listed");
+            let warnings = contents.backups().warnings(newer);
+            assert_eq!(warnings.is_empty(), last == Passed, "{case}");
+        }
+    }
+}
+
+#[test]
+fn incomplete_drill_does_not_discredit_a_backup() {
+    for last in [Partial, Unfinished] {
+        assert!(is_replaced(&drilled(None, &[last])), "{last:?}");
+        let cleared = drilled(Some(Caveat::PreparedXa), &[Passed, last]);
+        assert!(is_replaced(&cleared), "{last:?}");
+    }
+}
+
+#[test]
+fn partial_drill_clears_no_alert() {
+    let policy = BackupPolicy {
+        drill_interval_s: Some(5_000),
+        ..BackupPolicy::default()
+    };
+    let alerts_after = |verdicts| alerts(&drilled(None, verdicts), policy);
+    assert_eq!(alerts_after(&[Partial]), [Kind::DrillOverdue]);
+    assert_eq!(
+        alerts_after(&[Unfinished, Partial]),
+        [Kind::DrillOverdue, Kind::DrillFailed]
+    );
+    assert_eq!(alerts_after(&[Passed, Partial]), []);
+}
+
+#[test]
+fn no_new_record_makes_a_1_2_leader_trust_a_doubtful_backup() {
+    let is_good_in_1_2 = |caveat: &Option<Caveat>, last: DrillVerdict| match last.result() {
+        DrillResult::Equal => true,
+        DrillResult::Different => false,
+        DrillResult::NotChecked => caveat.is_none() && last != RestoreFailed,
+    };
+    let all = [Passed, Partial, Unfinished, RestoreFailed, Different];
+    for caveat in [None, Some(Caveat::PreparedXa)] {
+        for (earlier, new) in all
+            .iter()
+            .flat_map(|earlier| all.map(|new| (*earlier, new)))
+        {
+            let contents = drilled(caveat.clone(), &[earlier]).contents();
+            let is_recorded = contents.backups().may_record(&backup(6), new);
+            let case = format!("{caveat:?}, {earlier:?}, {new:?}");
+            assert!(is_recorded || ![Passed, Different].contains(&new), "{case}");
+            if is_recorded && is_good_in_1_2(&caveat, new) {
+                assert!(
+                    is_replaced(&drilled(caveat.clone(), &[earlier, new])),
+                    "{case}"
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn record_of_a_difference_lasts_as_long_as_its_backup() {
+    let mut storage = drilled(None, &[Unfinished, Different]);
+    for ended_s in 7_100..7_200 {
+        add_drill(&mut storage, "k2", Passed, ended_s);
+    }
+    assert_eq!(deleted(&storage, Cleanup::Superseded), "d7000.drill");
+}
+
+#[test]
+fn newest_intact_backup_before_the_target_is_chosen() {
+    let mut storage = storage();
+    let choose = |storage: &Storage, name, last| {
+        let contents = storage.contents();
+        let eligible = contents.backups().eligible(name, &gtids(1, 70))?;
+        Ok(eligible.before(&gtids(1, last))?.name.clone())
+    };
+    assert_eq!(choose(&storage, None, 70), Err(ChoiceError::NoneIntact));
+    for n in [2, 4, 6, 9] {
+        add(&mut storage, backup(n));
+    }
+    assert_eq!(choose(&storage, None, 90).as_deref(), Ok("k6"));
+    assert_eq!(choose(&storage, None, 54).as_deref(), Ok("k4"));
+    assert_eq!(choose(&storage, Some("k2"), 70).as_deref(), Ok("k2"));
+    let too_early = |n: u64| ChoiceError::TargetTooEarly {
+        oldest: format!("k{n}"),
+        taken_s: 1_000 * n,
+    };
+    assert_eq!(choose(&storage, None, 14), Err(too_early(2)));
+    assert_eq!(choose(&storage, Some("k6"), 54), Err(too_early(6)));
+    let unknown = ChoiceError::Unknown("k3".to_owned());
+    assert_eq!(choose(&storage, Some("k3"), 70), Err(unknown));
+
+    storage.put("k6.00000000.corrupt", None);
+    assert_eq!(choose(&storage, None, 70).as_deref(), Ok("k4"));
+    let named = choose(&storage, Some("k6"), 70);
+    assert!(
+        matches!(named, Err(ChoiceError::Corrupt { .. })),
+        "{named:?}"
+    );
 }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use clap::{Args, ValueEnum};
-use kingbus_archive::{Backup, FORMAT, Method};
+use kingbus_archive::{Backup, Caveat, FORMAT, Method};
 use kingbus_archive_storage::{BackupUpload, Bucket};
 use kingbus_base::version::Version;
 use kingbus_binlog::gtid::GtidSet;
@@ -151,7 +151,9 @@ impl CreateArgs {
             MethodArg::MariadbBackup => attempt.physical(&server, &subject)?,
         };
         subject.check_position(&backup.gtids)?;
-        backup.caveat = subject.caveat.or(backup.caveat);
+        if subject.differs {
+            backup.caveat = Some(Caveat::ServerDiffers(server.to_string()).to_string());
+        }
         Ok(backup)
     }
 }
@@ -208,13 +210,13 @@ impl Attempt {
         // The session has been idle for as long as the dump took.
         self.world.disconnect();
         let end = Subject::inspect(&mut self.world, server)?.logged;
-        backup.caveat = match ddl_during_dump(&self.client, &backup.gtids, &end)? {
-            Some(gtid) => Some(format!("DDL ran during the dump, in {gtid}")),
+        let caveat = match ddl_during_dump(&self.client, &backup.gtids, &end)? {
+            Some(gtid) => Some(Caveat::Ddl(gtid)),
             // The plan has refused those that were prepared earlier, and a restore applies later ones.
-            None => has_xa_prepare(&self.client, &subject.logged, &backup.gtids)?.then(|| {
-                "XA transactions ran during the dump, which leaves out prepared ones".to_owned()
-            }),
+            None => has_xa_prepare(&self.client, &subject.logged, &backup.gtids)?
+                .then_some(Caveat::PreparedXa),
         };
+        backup.caveat = caveat.as_ref().map(Caveat::to_string);
         Ok(backup)
     }
 

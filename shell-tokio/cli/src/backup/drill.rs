@@ -8,14 +8,14 @@ use clap::Args;
 use kingbus_admin_api::backups::DrillStatus;
 use kingbus_admin_api::cdc::WantedTables;
 use kingbus_admin_api::endpoints;
-use kingbus_archive::{Backup, Drill, DrillResult, FORMAT, Method};
+use kingbus_archive::{Backup, Drill, DrillOutcome, DrillVerdict, FORMAT, Method};
 use kingbus_archive_storage::Bucket;
 use kingbus_compare::{Comparison, Report};
 use kingbus_platform::os;
 use kingbus_provision::Login;
 use serde_json::json;
 
-use super::location::{ArchiveArgs, NO_BACKUP, list_backups, named, refreshed_status};
+use super::location::{ArchiveArgs, list_backups, refreshed_status};
 use super::new_name;
 use crate::binlog::archive::block_on;
 use crate::binlog::restore::job::{Access, Job, clock_time};
@@ -87,10 +87,7 @@ impl DrillArgs {
         let bucket = self.archive.open(&self.node, &access.client)?;
         let backups = list_backups(&bucket)?;
         let stored = fetch_status(&access.client)?.status.executed;
-        let backup = match &self.backup {
-            Some(name) => named(&backups, name)?,
-            None => backups.before(&stored).next().context(NO_BACKUP)?,
-        };
+        let backup = backups.eligible(self.backup.as_deref(), &stored)?.newest();
         let mut job = self.check(&access, &source, &bucket, backup)?;
         let plan = format!(
             "{}{}The server then replicates while its rows are compared with the source's.\n",
@@ -106,19 +103,20 @@ impl DrillArgs {
         let began = Instant::now();
         let restored = self.restore(&mut job, &bucket, backup);
         let restore_s = restored.is_ok().then(|| began.elapsed().as_secs());
-        let (result, summary) =
-            match restored.and_then(|()| compare_rows(&job, &source, &comparison)) {
-                Ok(report) => {
-                    detail(&compare::details(&report))?;
-                    judge(&Tally::of(&report))
-                }
-                Err(error) => (DrillResult::NotChecked, format!("{error:#}")),
-            };
+        let (outcome, summary) = match restored.map(|()| compare_rows(&job, &source, &comparison)) {
+            Ok(Ok(report)) => {
+                detail(&compare::details(&report))?;
+                self.summarize(&Tally::of(&report))
+            }
+            Ok(Err(error)) => (DrillOutcome::NotCompared, format!("{error:#}")),
+            Err(error) => (DrillOutcome::RestoreFailed, format!("{error:#}")),
+        };
+        let verdict = DrillVerdict::of(outcome);
         let drill = Drill {
             format: FORMAT,
             name: new_name("drill"),
             backup: backup.name.clone(),
-            result,
+            result: verdict.result(),
             detail: match &self.tables {
                 Some(patterns) => format!("{summary}, with only the tables {patterns:.200}"),
                 None => summary,
@@ -127,30 +125,37 @@ impl DrillArgs {
             restore_s,
             total_s: began.elapsed().as_secs(),
         };
-        let earlier = backups.last_drill_of(backup).map(|drill| drill.result);
-        let is_conclusive = result == DrillResult::Different
-            || result == DrillResult::Equal && self.tables.is_none();
-        if earlier == Some(DrillResult::Different) && !is_conclusive {
-            note(
-                "An earlier drill found a difference. Only one of all tables replaces that result.",
-            );
-            return report(&drill);
-        }
-        let recorded = block_on(async { Ok(bucket.reopen()?.put_drill(&drill).await?) });
-        if let Err(error) = refreshed_status(&access.client) {
-            note(&format!(
-                "warning: the node has not read the result yet: {error:#}"
-            ));
-        }
-        let outcome = report(&drill);
+        let recorded = record(&bucket, &access.client, backup, &drill, verdict);
+        let outcome = report(&drill, verdict, matches!(recorded, Ok(true)));
         match recorded.context("The result was not recorded") {
             Err(error) if outcome.is_ok() => Err(error),
             Err(error) => {
                 note(&format!("warning: {error:#}"));
                 outcome
             }
-            Ok(()) => outcome,
+            Ok(_) => outcome,
         }
+    }
+
+    fn summarize(&self, tally: &Tally) -> (DrillOutcome, String) {
+        let outcome = DrillOutcome::Compared {
+            has_difference: !tally.different.is_empty(),
+            is_finished: tally.is_whole,
+            is_filtered: self.tables.is_some(),
+        };
+        let summary = match DrillVerdict::of(outcome) {
+            DrillVerdict::Passed | DrillVerdict::Partial => {
+                format!("{} table(s), {} row(s)", tally.equal.len(), tally.rows)
+            }
+            DrillVerdict::Different => {
+                let tables = tally.different.join(", ");
+                format!("it differs from the source in {tables:.1000}")
+            }
+            DrillVerdict::Unfinished | DrillVerdict::RestoreFailed => {
+                "not all tables could be compared".to_owned()
+            }
+        };
+        (outcome, summary)
     }
 
     fn source_connections(&self, own: &Connections) -> Result<Connections> {
@@ -266,25 +271,33 @@ fn compare_rows(job: &Job<'_>, source: &Connections, comparison: &Comparison) ->
     report
 }
 
-fn judge(tally: &Tally) -> (DrillResult, String) {
-    if !tally.different.is_empty() {
-        let tables = tally.different.join(", ");
-        (
-            DrillResult::Different,
-            format!("it differs from the source in {tables:.1000}"),
-        )
-    } else if tally.is_whole {
-        let text = format!("{} table(s), {} row(s)", tally.equal.len(), tally.rows);
-        (DrillResult::Equal, text)
-    } else {
-        (
-            DrillResult::NotChecked,
-            "not all tables could be compared".to_owned(),
-        )
+/// Returns whether the archive has taken the result.
+fn record(
+    bucket: &Bucket,
+    client: &Client,
+    backup: &Backup,
+    drill: &Drill,
+    verdict: DrillVerdict,
+) -> Result<bool> {
+    // Another drill may have ended in the meantime.
+    if !list_backups(bucket)?.may_record(backup, verdict) {
+        note(if verdict == DrillVerdict::Partial {
+            "This result is not recorded, because only a drill of all tables certifies a backup."
+        } else {
+            "This result is not recorded, because it would hide the failure of an earlier drill."
+        });
+        return Ok(false);
     }
+    block_on(async { Ok(bucket.reopen()?.put_drill(drill).await?) })?;
+    if let Err(error) = refreshed_status(client) {
+        note(&format!(
+            "warning: the node has not read the result yet: {error:#}"
+        ));
+    }
+    Ok(true)
 }
 
-fn report(drill: &Drill) -> Result<()> {
+fn report(drill: &Drill, verdict: DrillVerdict, is_recorded: bool) -> Result<()> {
     let Drill { backup, detail, .. } = drill;
     let restore = drill.restore_s.map_or_else(
         || "The restore has failed".to_owned(),
@@ -294,14 +307,18 @@ fn report(drill: &Drill) -> Result<()> {
         "{restore}, and the drill took {}.",
         clock_time(drill.total_s)
     );
-    if drill.result == DrillResult::Equal {
+    if verdict == DrillVerdict::Passed {
         text = format!("{backup} restores to the source's rows: {detail}. {text}");
+    } else if verdict == DrillVerdict::Partial {
+        text = format!("The selected tables of {backup} have the source's rows: {detail}. {text}");
     }
-    done(&text, json!(DrillStatus::from(drill)))?;
-    match drill.result {
-        DrillResult::Equal => Ok(()),
-        DrillResult::Different => bail!("After a restore of {backup}, {detail}."),
-        DrillResult::NotChecked => {
+    let mut fields = json!(DrillStatus::from(drill));
+    fields["recorded"] = is_recorded.into();
+    done(&text, fields)?;
+    match verdict {
+        DrillVerdict::Passed | DrillVerdict::Partial => Ok(()),
+        DrillVerdict::Different => bail!("After a restore of {backup}, {detail}."),
+        DrillVerdict::Unfinished | DrillVerdict::RestoreFailed => {
             Err(Incomplete(format!("{backup} was not checked: {detail}")).into())
         }
     }

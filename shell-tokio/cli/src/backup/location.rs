@@ -1,13 +1,12 @@
 //! Opens the archive of a node's stream, for the commands that need both.
 
 use std::path::PathBuf;
-use std::sync::Arc;
 
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use kingbus_admin_api::binlog::ArchiveStatus;
 use kingbus_admin_api::endpoints;
-use kingbus_archive::{Backup, Backups, Contents};
+use kingbus_archive::{Backups, Contents};
 use kingbus_archive_storage::{Bucket, Manifests};
 use kingbus_host::ArchiveId;
 use kingbus_platform::config::{self, user_input};
@@ -15,9 +14,6 @@ use kingbus_platform::config::{self, user_input};
 use crate::binlog::archive::{block_on, open};
 use crate::client::Client;
 use crate::client::node_args::NodeArgs;
-
-pub(crate) const NO_BACKUP: &str =
-    "The archive has no intact backup of this stream. Take one with `kingbus backups create`.";
 
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Archive")]
@@ -74,17 +70,6 @@ pub(crate) fn list_newest(bucket: &Bucket) -> Result<Contents> {
 
 pub(crate) fn list_backups(bucket: &Bucket) -> Result<Backups> {
     Ok(list_newest(bucket)?.backups().clone())
-}
-
-/// Returns a backup that can be read.
-pub(crate) fn named<'a>(backups: &'a Backups, name: &str) -> Result<&'a Arc<Backup>> {
-    let listed = backups.get(name);
-    let listed = listed
-        .with_context(|| format!("There is no backup {name}. See `kingbus backups list`."))?;
-    if let Some(corruption) = &listed.corruption {
-        bail!("{name} cannot be restored: {corruption}.");
-    }
-    Ok(&listed.backup)
 }
 
 /// Makes the node list the storage again, and returns what it has found.

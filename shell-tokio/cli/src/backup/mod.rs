@@ -9,11 +9,11 @@ pub(crate) mod tool;
 use std::io::{IsTerminal as _, Write as _, stdout};
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, ensure};
 use clap::Subcommand;
 use kingbus_admin_api::backups::BackupStatus;
 use kingbus_admin_api::binlog::ArchiveStatus;
-use kingbus_archive::{Contents, ObjectKind, Recovery};
+use kingbus_archive::{ChoiceError, Contents, ObjectKind, Recovery};
 use kingbus_archive_storage::{Bucket, Manifests};
 use kingbus_platform::config::units;
 use kingbus_platform::os::{self, timestamp};
@@ -21,7 +21,7 @@ use serde_json::json;
 
 use self::create::CreateArgs;
 use self::drill::DrillArgs;
-use self::location::{list_backups, named};
+use self::location::list_backups;
 use crate::binlog::archive::{LocationArgs, block_on};
 use crate::binlog::restore::job::download;
 use crate::binlog::restore::unpack::position;
@@ -59,7 +59,7 @@ pub(crate) enum BackupCommand {
     /// Restore a backup into an empty server, compare its rows with the source's, and record the result
     ///
     /// Exits with 0 if all rows are equal, 1 if some differ or the drill cannot start, and 3 if the restore
-    /// fails or not everything is checked.
+    /// fails or not everything is checked. A drill with --tables is recorded only if it fails.
     Drill(Box<DrillArgs>),
 }
 
@@ -154,7 +154,7 @@ fn row(backup: BackupStatus) -> [String; 7] {
 
 fn fetch(bucket: &Bucket, name: &str, output: &Path) -> Result<()> {
     let backups = list_backups(bucket)?;
-    let backup = named(&backups, name)?;
+    let backup = backups.named(name)?;
     if output == Path::new("-") {
         ensure!(
             !stdout().is_terminal(),
@@ -180,7 +180,7 @@ fn remove(bucket: &Bucket, name: &str, confirm: &ConfirmArgs) -> Result<()> {
     objects
         .iter()
         .find(|object| matches!(object.kind, ObjectKind::Backup | ObjectKind::Started))
-        .with_context(|| format!("There is no backup {name}. See `kingbus backups list`."))?;
+        .ok_or_else(|| ChoiceError::Unknown(name.to_owned()))?;
     let recovery = Recovery::new(&contents, None);
     let usable = Vec::from_iter(recovery.usable().map(|listed| &listed.backup.name));
     let is_agreed = if usable == [name] {

@@ -17,11 +17,10 @@ use std::time::Instant;
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use kingbus_admin_api::binlog::RestorePoint;
-use kingbus_archive::{Backup, Backups, DrillResult, Method};
+use kingbus_archive::{Backup, Method};
 use kingbus_archive_storage::Bucket;
 use kingbus_base::text::printable;
 use kingbus_binlog::gtid::GtidSet;
-use kingbus_platform::os::timestamp;
 use kingbus_restore::Outcome;
 use kingbus_restore::position::gtids_in;
 use kingbus_restore::tables::TableCheck;
@@ -32,7 +31,7 @@ use self::job::{Access, Job, clock_time, transactions};
 use self::point::PointArgs;
 use self::server_args::{ChannelArgs, ServerArgs};
 pub(crate) use self::steps::RestorePointArgs;
-use crate::backup::location::{ArchiveArgs, NO_BACKUP, list_backups, named};
+use crate::backup::location::{ArchiveArgs, list_backups};
 use crate::client::node_args::NodeArgs;
 use crate::client::{Client, note};
 use crate::status::fetch_status;
@@ -103,25 +102,12 @@ impl RestoreArgs {
         let bucket = self.archive.open(&self.node, client)?;
         let backups = list_backups(&bucket)?;
         let stored = fetch_status(client)?.status.executed;
-        let eligible = match &self.backup {
-            Some(name) => vec![named(&backups, name)?],
-            None => backups.before(&stored).collect(),
-        };
-        let oldest = eligible.last().context(NO_BACKUP)?;
-        let starts = Vec::from_iter(eligible.iter().map(|backup| &backup.gtids));
-        let point = self.point.resolve(client, &starts)?;
-        let mut earlier = eligible
-            .iter()
-            .filter(|backup| point.executed.contains_set(&backup.gtids));
-        let backup = earlier.next().with_context(|| {
-            format!(
-                "The target is before {}, which was taken {} UTC. `kingbus backups list` shows all backups.",
-                oldest.name,
-                timestamp::seconds_text(oldest.taken_s)
-            )
-        })?;
-        for doubt in doubts(backup, &backups) {
-            note(&format!("warning: {}: {}.", backup.name, printable(&doubt)));
+        let eligible = backups.eligible(self.backup.as_deref(), &stored)?;
+        let point = self.point.resolve(client, &eligible.starts())?;
+        let backup = eligible.before(&point.executed)?;
+        for warning in backups.warnings(backup) {
+            let text = warning.to_string();
+            note(&format!("warning: {}: {}.", backup.name, printable(&text)));
         }
         Ok((bucket, Arc::clone(backup), point))
     }
@@ -217,7 +203,7 @@ impl RestoreArgs {
             return Ok(None);
         };
         let backups = list_backups(&self.archive.open(&self.node, client)?)?;
-        let backup = named(&backups, name)?;
+        let backup = backups.named(name)?;
         if !executed.contains_set(&backup.gtids) {
             bail!("The server was not loaded from {name}. To load it, add --from-backup.");
         }
@@ -300,20 +286,6 @@ fn interrupted_text(job: &Job<'_>) -> String {
          stay changed until it restarts.",
         job.resume_options()
     )
-}
-
-/// Returns the known reasons why a backup may not have the source's rows.
-fn doubts(backup: &Backup, all: &Backups) -> impl Iterator<Item = String> {
-    let rounded = backup.rounded_column.as_ref();
-    let rounded =
-        rounded.map(|column| format!("its FLOAT values, such as in {column}, are rounded"));
-    let drill = all.last_drill_of(backup);
-    let drill = drill.filter(|drill| drill.result == DrillResult::Different);
-    let drill =
-        drill.map(|drill| format!("in a drill, {}. --backup selects another", drill.detail));
-    [backup.caveat.clone(), rounded, drill]
-        .into_iter()
-        .flatten()
 }
 
 /// Says exactly what has been verified.

@@ -1,0 +1,106 @@
+//! Lists the known reasons why a backup may not restore to the source's rows.
+
+use std::fmt;
+
+use kingbus_binlog::gtid::Gtid;
+
+use super::{Backup, Backups, DrillVerdict};
+
+/// What was noticed while a backup was taken. Its manifest stores the text.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Caveat {
+    /// A comparison had found that this server's rows differ from the source's.
+    ServerDiffers(String),
+    Ddl(Gtid),
+    PreparedXa,
+}
+
+/// A reason to doubt a backup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BackupWarning<'a> {
+    /// The text of a [`Caveat`] that no drill has cleared.
+    Caveat(&'a str),
+    RoundedFloats {
+        column: &'a str,
+    },
+    RestoreFailed {
+        detail: &'a str,
+    },
+    Different {
+        detail: &'a str,
+    },
+}
+
+impl Backups {
+    pub fn warnings<'a>(&'a self, backup: &'a Backup) -> Vec<BackupWarning<'a>> {
+        let mut warnings = Vec::from_iter(self.caveat(backup).map(BackupWarning::Caveat));
+        if let Some(column) = &backup.rounded_column {
+            warnings.push(BackupWarning::RoundedFloats { column });
+        }
+        if let Some(drill) = self.deciding_drill(backup) {
+            let detail = drill.detail.lines().next().unwrap_or_default();
+            match drill.verdict() {
+                DrillVerdict::Different => warnings.push(BackupWarning::Different { detail }),
+                DrillVerdict::RestoreFailed => {
+                    warnings.push(BackupWarning::RestoreFailed { detail });
+                }
+                DrillVerdict::Passed | DrillVerdict::Partial | DrillVerdict::Unfinished => {}
+            }
+        }
+        warnings
+    }
+
+    /// Returns a backup's caveat, unless the backup has passed a drill.
+    pub fn caveat<'a>(&self, backup: &'a Backup) -> Option<&'a str> {
+        let verdict = self.deciding_drill(backup).map(|drill| drill.verdict());
+        let caveat = backup.caveat.as_deref();
+        caveat.filter(|_| verdict != Some(DrillVerdict::Passed))
+    }
+}
+
+impl BackupWarning<'_> {
+    /// Whether older backups are kept because of it.
+    pub(super) fn keeps_older_backups(&self) -> bool {
+        match self {
+            BackupWarning::Caveat(_)
+            | BackupWarning::RestoreFailed { .. }
+            | BackupWarning::Different { .. } => true,
+            // Older dumps have rounded the same columns.
+            BackupWarning::RoundedFloats { .. } => false,
+        }
+    }
+}
+
+impl fmt::Display for Caveat {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Caveat::ServerDiffers(server) => {
+                write!(
+                    f,
+                    "the rows of {server} were known to differ from the source's"
+                )
+            }
+            Caveat::Ddl(gtid) => write!(f, "DDL ran during the dump, in {gtid}"),
+            Caveat::PreparedXa => {
+                f.write_str("XA transactions ran during the dump, which leaves out prepared ones")
+            }
+        }
+    }
+}
+
+impl fmt::Display for BackupWarning<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            BackupWarning::Caveat(text) => f.write_str(text),
+            BackupWarning::RoundedFloats { column } => {
+                write!(f, "its FLOAT values, such as in {column}, are rounded")
+            }
+            BackupWarning::RestoreFailed { detail } => {
+                write!(f, "a drill failed to restore it: {detail:.500}")
+            }
+            BackupWarning::Different { detail } => {
+                write!(f, "in a drill, {detail}. --backup selects another")
+            }
+        }
+    }
+}
