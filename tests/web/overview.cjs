@@ -4,61 +4,14 @@
 const assert = require('node:assert/strict');
 
 const TAKEN = '2027-01-02T03:00:00.000000Z';
-const WEEK_S = 7 * 86_400;
-
-const alert = (name, urgency = 'warning') => ({ name, urgency, text: name, means: '', todo: '', for_s: 1 });
-
-/** An edit, and the tone and text of each answer that it affects. */
-const ANSWERS = [
-  [() => {}, { Writer: 'ok 127.0.0.1', Commits: 'ok Protected', Failover: 'ok Ready', Restore: 'ok 7 days' }],
-  [({ leader }) => (leader.silent_ms = 5000), {
-    Writer: 'critical Unknown', Commits: 'critical Unknown', Failover: 'critical Unavailable',
-    Restore: 'warning may be outdated',
-  }],
-  [({ follower }) => (follower.silent_ms = 5000), { Commits: 'warning one more failure loses quorum' }],
-  [({ source }) => Object.assign(source, { state: 'failed', commits: 'unknown' }),
-    { Writer: 'critical Unknown', Commits: 'warning Unknown', Failover: 'warning Waiting' }],
-  [({ source }) => (source.confirmed_ms = 20_000),
-    { Writer: 'warning 20 s ago', Commits: 'warning Unknown', Failover: 'warning Waiting' }],
-  [({ source }) => Object.assign(source, { state: 'paused', commits: 'blocked' }),
-    { Writer: 'warning paused', Commits: 'critical Blocked', Failover: 'warning Suspended' }],
-  [({ status }) => (status.writer = null), { Writer: 'warning None' }],
-  [({ status }) => status.findings.push(alert('multiple-writable-servers'), alert('no-successor')),
-    { Writer: 'critical Several servers', Failover: 'critical Blocked' }],
-  [({ source }) => (source.commits = 'asynchronous'), { Commits: 'notice Not protected' }],
-  [({ source }) => (source.commits = 'other_replicas'), { Commits: 'warning Not guaranteed' }],
-  [({ failover }) => failover.candidates.forEach((one) => (one.blockers = [{ code: 'errant' }])),
-    { Failover: 'warning Blocked' }],
-  [({ failover }) => (failover.candidates = []), { Failover: 'warning No candidate' }],
-  [({ failover }) => (failover.after_ms = null), { Failover: 'notice Manual' }],
-  [({ failover }) => (failover.had_all = false), { Failover: 'warning kingbus is lagging' }],
-  [({ failover }) => (failover.promotes = false), { Failover: 'notice External' }],
-  [({ failover }) => failover.candidates.forEach((one) => (one.ready = false)),
-    { Failover: 'warning No candidate has caught up' }],
-  [({ failover }) => (failover.failover_fence = 'none'), { Failover: 'warning No fence' }],
-  [({ status }) => status.findings.push(alert('backup-overdue')), { Restore: 'warning backup-overdue' }],
-];
-
-/** The same for the archive, which is fetched less often. */
-const RESTORES = [
-  [(state) => (state.archive = null), 'warning did not report'],
-  [({ archive }) => (archive.url = null), 'notice No archive'],
-  [({ archive }) => (archive.files = null), 'warning not been listed'],
-  [({ archive }) => (archive.recovery_window = null), 'warning No usable backup'],
-  [({ archive }) => archive.flaws.push('a gap'), 'warning gaps'],
-  [({ archive }) => (archive.backups[0].caveat = 'a caveat'), 'warning May not restore'],
-  [({ archive }) => (archive.last_drill = { result: 'different' }), 'warning Drill failed'],
-];
 
 /** Adds a backup, and names the parts that are edited. */
 function editable({ status, archive }) {
   const leader = status.nodes.find(({ node }) => node === status.leader);
-  const follower = status.nodes.find(({ node }) => node !== status.leader && node !== status.node);
   const { source } = leader.report;
-  status.nodes.forEach(({ report }) => (report.unix_s = Date.parse(TAKEN) / 1000 + WEEK_S));
   archive.backups = [{ name: 'backup', stored_bytes: 1, taken: TAKEN, problem: null, caveat: null }];
   archive.recovery_window = { from: TAKEN, to: TAKEN };
-  return { status, archive, leader, follower, source, failover: source.succession };
+  return { status, archive, leader, failover: source.succession };
 }
 
 /** Returns a function that shows the overview after an edit. */
@@ -90,11 +43,11 @@ async function intercept(ui) {
 async function overview(ui, { monitor, candidates, replica }) {
   await ui.signIn(monitor);
   const show = await intercept(ui);
-  for (const [edit, expected] of [...ANSWERS, ...RESTORES.map(([edit, Restore]) => [edit, { Restore }])]) {
-    await show(edit);
-    for (const [title, answer] of Object.entries(expected)) {
-      const [tone, ...words] = answer.split(' ');
-      await ui.answers(title, tone, words.join(' '));
+  for (const level of ['ok', 'notice', 'active', 'warning', 'critical']) {
+    await show(({ status }) => Object.entries(status.answers).forEach(([name, answer]) =>
+      Object.assign(answer, { level, summary: `About ${name}`, details: ['One.', 'Two.'] })));
+    for (const title of ['Writer', 'Commits', 'Failover', 'Restore']) {
+      await ui.answers(title, level, `About ${title.toLowerCase()}`, 'One.', 'Two.');
     }
   }
   await topology(ui, show, candidates[0], replica);
@@ -114,6 +67,11 @@ async function topology(ui, show, candidate, replica) {
   await ui.sees(ui.card('Backups'), 'Usable', '2027-01-02 03:00:00');
   const before = await titles();
   assert.deepEqual(before, [...new Set(before)]);
+
+  await show(({ archive }) => (archive.backups[0].caveat = 'a caveat'));
+  await ui.sees(ui.card('Backups'), 'May not restore');
+  await show(({ archive }) => (archive.last_drill = { result: 'different' }));
+  await ui.sees(ui.card('Backups'), 'Drill failed');
 
   // A disconnected candidate and a consumer's connection have no card of their own.
   await show(({ status, leader }) => {

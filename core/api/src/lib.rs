@@ -5,6 +5,7 @@
 
 pub mod alert;
 mod alert_texts;
+pub mod answers;
 pub mod cdc;
 pub mod completeness;
 pub mod doctor;

@@ -1,5 +1,6 @@
 //! Defines the requests and responses for the status, members, accounts and operations.
 
+use kingbus_api::answers::Answers;
 use kingbus_api::refusal::ErrorCode;
 use kingbus_api::states::OperationState;
 use kingbus_api::status::Status;
@@ -15,6 +16,11 @@ pub struct NodeStatus {
     /// The node's status.
     #[serde(flatten)]
     pub status: Status,
+    /// What `kingbus status` and the web UI show first.
+    // A 1.2 node omits them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schemars(with = "Answers"))]
+    pub answers: Option<Answers>,
     /// A warning that this port needs no token. None: a token is required.
     #[serde(default)]
     pub admin_open: Option<String>,

@@ -43,7 +43,9 @@ fn backup_exists_only_if_it_is_whole_and_fits_the_binlog() {
         .run("backups")
         .expect(0, &name)
         .expect(0, "can restore from");
-    operator.run("status").expect(0, "restore   possible from");
+    operator
+        .run("status")
+        .expect(0, "to the last stored transaction");
     assert!(alerts::metrics(stage.node()).contains("kingbus_backups_usable 1"));
     let fetch = format!("backups fetch {name} --output dump.sql");
     operator.run(&fetch).expect(0, &stage.source.executed());

@@ -36,7 +36,7 @@ fn drill_records_its_result(version: Version) {
     drill(&first, "").expect(0, "restores to the source's rows");
     assert!(first.row::<mysql::Row>("SHOW REPLICA STATUS").is_none());
     stage.wait_alerts(&[]);
-    operator.run("status").expect(0, ": equal");
+    operator.run("status").expect(0, "a drill passed on");
 
     source.run(&[
         "SET sql_log_bin = 0",

@@ -65,6 +65,16 @@ pub fn parse_limit(text: &str) -> Result<u64, InputError> {
     parse_seconds(text)
 }
 
+/// Formats a duration in a suitable unit, rounded down.
+pub fn span(seconds: u64) -> String {
+    match seconds {
+        0..120 => format!("{seconds} s"),
+        120..7_200 => format!("{} min", seconds / 60),
+        7_200..172_800 => format!("{} h", seconds / 3_600),
+        _ => format!("{} days", seconds / 86_400),
+    }
+}
+
 /// Formats a duration so that [`parse_seconds`] returns the same number of seconds.
 pub fn exact(seconds: u64) -> String {
     let units = [(86_400, "days"), (3_600, "h"), (60, "min")];

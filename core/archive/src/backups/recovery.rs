@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use kingbus_api::alert::Kind;
+use kingbus_api::answers::{ArchiveState, UsableBackups};
 use kingbus_binlog::gtid::GtidSet;
 
 use super::{Backup, BackupWarning, Backups, DrillVerdict, ListedBackup};
@@ -120,6 +121,22 @@ impl<'a> Recovery<'a> {
             .map(|backup| backup.taken_s)
             .fold(last_commit_s.max(from_s), u64::max);
         Some(Window { from_s, to_s })
+    }
+
+    /// Returns what the status says about a restore.
+    pub fn archive_state(&self, unix_s: u64) -> ArchiveState {
+        let (Some(window), Some(newest_s)) = (self.window(), self.last_backup_s()) else {
+            return ArchiveState::NoUsableBackup;
+        };
+        ArchiveState::Usable(UsableBackups {
+            count: self.usable().count(),
+            oldest_s: window.from_s,
+            oldest_age_s: unix_s.saturating_sub(window.from_s),
+            newest_s,
+            has_good: self.usable().any(|listed| self.is_good(listed)),
+            last_drill_failed: self.failed_drill().is_some(),
+            last_passed_drill_s: self.last_equal_drill_s(),
+        })
     }
 
     /// Returns when the newest usable backup was taken.

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use kingbus_api::alert::Kind;
+use kingbus_api::answers::{ArchiveState, UsableBackups};
 
 use super::DrillVerdict::{Different, Partial, Passed, RestoreFailed, Unfinished};
 use super::*;
@@ -458,4 +459,31 @@ fn newest_intact_backup_before_the_target_is_chosen() {
         matches!(named, Err(ChoiceError::Corrupt { .. })),
         "{named:?}"
     );
+}
+
+#[test]
+fn status_counts_neither_a_partial_drill_nor_a_backup_with_a_caveat() {
+    let state = |storage: &Storage| Recovery::new(&storage.contents(), None).archive_state(NOW_S);
+    assert_eq!(state(&storage()), ArchiveState::NoUsableBackup);
+    let mut storage = drilled(Some(Caveat::PreparedXa), &[Partial]);
+    storage.remove("k2.backup");
+    let doubtful = UsableBackups {
+        count: 1,
+        oldest_s: 6_000,
+        oldest_age_s: 2_000,
+        newest_s: 6_000,
+        has_good: false,
+        last_drill_failed: false,
+        last_passed_drill_s: None,
+    };
+    assert_eq!(state(&storage), ArchiveState::Usable(doubtful));
+    add_drill(&mut storage, "k6", Passed, 7_500);
+    add_drill(&mut storage, "k6", Unfinished, 7_600);
+    let drilled = UsableBackups {
+        has_good: true,
+        last_drill_failed: true,
+        last_passed_drill_s: Some(7_500),
+        ..doubtful
+    };
+    assert_eq!(state(&storage), ArchiveState::Usable(drilled));
 }

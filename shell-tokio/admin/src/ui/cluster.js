@@ -17,13 +17,13 @@ const NODE_LAG_MS = 2000;
 
 const REPLICA_LAG_MS = 10_000;
 
-/** @type {Record<string, [Tone, string, string]>} */
+/** @type {Record<string, State>} */
 const COMMITS = {
-  quorum: ['ok', 'Protected', 'They wait until a quorum has them on disk.'],
-  asynchronous: ['notice', 'Not protected', 'They do not wait for kingbus.'],
-  other_replicas: ['warning', 'Not guaranteed', 'Another semi-sync replica can acknowledge them.'],
-  blocked: ['critical', 'Blocked', 'They wait, and nothing acknowledges them.'],
-  may_be_blocked: ['critical', 'May be blocked', 'kingbus is not acknowledging them.'],
+  quorum: ['ok', 'Protected'],
+  asynchronous: ['notice', 'Not protected'],
+  other_replicas: ['warning', 'Not guaranteed'],
+  blocked: ['critical', 'Blocked'],
+  may_be_blocked: ['critical', 'May be blocked'],
 };
 
 /** @type {Record<string, State>} */
@@ -141,21 +141,11 @@ export function streamSourceState({ source, source_state: state }) {
 }
 
 /**
- * @param {Status} status
- * @returns {[tone: Tone, label: string, detail: string]}
- */
-export function commitState(status) {
-  const { commits } = sourceOf(status);
-  return COMMITS[commits] ?? ['warning', 'Unknown', 'kingbus is not connected to the source.'];
-}
-
-/**
  * @param {Schema<'StreamOverview'>} stream
  * @returns {State}
  */
 export function streamCommitState({ commits }) {
-  const [tone, label] = COMMITS[commits ?? ''] ?? ['notice', 'Unknown'];
-  return [tone, label];
+  return COMMITS[commits ?? ''] ?? ['notice', 'Unknown'];
 }
 
 /**

@@ -14,7 +14,6 @@ macro_rules! files {
 
 const FILES: &[(&str, &str)] = files![
     "actions.js",
-    "answers.js",
     "api.js",
     "change-stream.js",
     "chart.js",

@@ -90,24 +90,6 @@ pub(crate) fn policy_of(status: &FailoverStatus) -> NewFailover {
     }
 }
 
-/// Returns the policy and the candidates in maintenance as one line, if there is either.
-pub(crate) fn overview(status: &FailoverStatus) -> Option<String> {
-    if status.candidates.is_empty() && status.after_ms.is_none() {
-        return None;
-    }
-    let mut text = policy(&policy_of(status));
-    let in_maintenance: Vec<String> = status
-        .candidates
-        .iter()
-        .filter(|candidate| has_blocker(candidate, CheckCode::Maintenance))
-        .map(address)
-        .collect();
-    if !in_maintenance.is_empty() {
-        let _ = write!(text, "; in maintenance: {}", in_maintenance.join(", "));
-    }
-    Some(text)
-}
-
 fn has_blocker(candidate: &CandidateStatus, code: CheckCode) -> bool {
     candidate.blockers.iter().any(|check| check.code == code)
 }

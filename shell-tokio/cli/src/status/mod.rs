@@ -1,6 +1,5 @@
 //! Implements `kingbus status`, including `--watch` and `--check`.
 
-mod answers;
 mod archive;
 pub(crate) mod text;
 

@@ -6,6 +6,7 @@ use kingbus_admin_api::binlog::ArchiveStatus;
 use kingbus_admin_api::cluster::NodeStatus;
 use kingbus_admin_api::source::leaders_source;
 use kingbus_api::alert::{AlertStatus, Severity};
+use kingbus_api::answers::{Answers, ArchiveState, Level, StatusAnswer};
 use kingbus_api::failover::CheckCode;
 use kingbus_api::failover_stats::CandidateLag;
 use kingbus_api::report::Report;
@@ -16,12 +17,16 @@ use kingbus_base::types::NodeId;
 use kingbus_log::members::configured;
 use kingbus_platform::config::units::{bytes, span};
 
-use super::{answers, archive};
+use super::archive;
 
 /// A member is shown as unreachable after this long. Members report once a second.
 const UNREACHABLE_MS_SHOWN: u64 = 2_500;
 /// Lag below this is normal and is not shown.
 const LAG_MS_SHOWN: u64 = 2_000;
+
+/// An answer continues on the next line rather than exceed this width.
+const ANSWER_CHARS_MAX: usize = 100;
+const CONTINUATION: &str = "\n          ";
 
 pub(crate) fn alerts(all: &[AlertStatus], colours: bool) -> String {
     let mut out = String::new();
@@ -51,8 +56,7 @@ pub(crate) fn status(
     let NodeStatus {
         status, admin_open, ..
     } = answer;
-    let answers = answers::lines(status, archive).map(|(name, text)| format!("{name:<9} {text}\n"));
-    let mut out = answers.concat() + "\n";
+    let mut out = answers(answer) + "\n";
     if !status.alerts.is_empty() {
         out += &(alerts(&status.alerts, colours) + "\n");
     }
@@ -165,6 +169,47 @@ pub(crate) fn status(
         );
     }
     out + "\n" + &nodes(answer)
+}
+
+fn answers(node: &NodeStatus) -> String {
+    // A 1.2 node sends none, but its status has all that the first three need.
+    let computed = || Answers::of(&node.status, &ArchiveState::Unreported);
+    let answers = node.answers.clone().unwrap_or_else(computed);
+    let mut source = source(&node.status);
+    if !matches!(answers.writer.level, Level::Ok | Level::Notice) {
+        source += &format!("{CONTINUATION}writer {}", answer(&answers.writer));
+    }
+    let lines = [
+        ("source", source),
+        ("commits", answer(&answers.commits)),
+        ("failover", answer(&answers.failover)),
+        ("restore", answer(&answers.restore)),
+    ];
+    lines
+        .map(|(name, text)| format!("{name:<9} {text}\n"))
+        .concat()
+}
+
+/// Joins an answer's sentences as clauses.
+fn answer(answer: &StatusAnswer) -> String {
+    let clause = |sentence: &str| {
+        let mut text = printable(sentence.trim_end_matches('.')).into_owned();
+        if let Some(first) = text.get_mut(..1) {
+            first.make_ascii_lowercase();
+        }
+        text
+    };
+    let mut text = clause(&answer.summary);
+    for (at, detail) in answer.details.iter().enumerate() {
+        let width = text.lines().last().map_or(0, str::len) + detail.len();
+        text += match at {
+            0 => ": ",
+            _ if width > ANSWER_CHARS_MAX => CONTINUATION,
+            _ => "; ",
+        };
+        text += &clause(detail);
+    }
+    text
 }
 
 fn candidate_lag(candidate: &CandidateLag) -> String {

@@ -1,5 +1,7 @@
 //! Formats sizes and durations for people, rounded to a few digits.
 
+pub use kingbus_api::input::duration::span;
+
 /// Formats a byte count with a decimal unit.
 pub fn bytes(count: u64) -> String {
     const UNITS: [&str; 5] = ["B", "kB", "MB", "GB", "TB"];
@@ -9,16 +11,6 @@ pub fn bytes(count: u64) -> String {
     }
     let digits = usize::from(unit > 0 && count < 10.0);
     format!("{count:.digits$} {}", UNITS[unit])
-}
-
-/// Formats a duration in a suitable unit.
-pub fn span(seconds: u64) -> String {
-    match seconds {
-        0..120 => format!("{seconds} s"),
-        120..7_200 => format!("{} min", seconds / 60),
-        7_200..172_800 => format!("{} h", seconds / 3_600),
-        _ => format!("{} days", seconds / 86_400),
-    }
 }
 
 #[cfg(test)]

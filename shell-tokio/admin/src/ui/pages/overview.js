@@ -1,6 +1,5 @@
 // Shows what an operator looks at first: four answers, the alerts, the topology and recent history.
 
-import * as answers from '../answers.js';
 import { get } from '../api.js';
 import { Chart } from '../chart.js';
 import { badge, h, message, muted, panel, render } from '../dom.js';
@@ -40,10 +39,10 @@ export function overviewPage() {
   function show(status) {
     latest = status;
     render(summary,
-      answer('Writer', '#/source', answers.writer(status)),
-      answer('Commits', '#/source', answers.commits(status)),
-      answer('Failover', '#/source', answers.failover(status)),
-      answer('Restore', '#/binlog', answers.restore(status, archive)));
+      answer('Writer', '#/source', status.answers.writer),
+      answer('Commits', '#/source', status.answers.commits),
+      answer('Failover', '#/source', status.answers.failover),
+      answer('Restore', '#/binlog', status.answers.restore));
     render(operation, operationPanel(status));
     render(alerts, status.findings.map((one) => alert(one)));
     topology.update(status, archive);
@@ -75,12 +74,12 @@ export function overviewPage() {
 /**
  * @param {string} title
  * @param {string} href The page with the details.
- * @param {answers.Answer} answer
+ * @param {Schema<'StatusAnswer'>} answer
  */
-function answer(title, href, [tone, value, ...details]) {
-  return h('section', { class: `panel tile answer is-${tone}`, 'aria-label': title },
-    h('h2', {}, h('a', { href }, title)), h('strong', {}, value),
-    details.map((text) => text && muted(message(text))));
+function answer(title, href, { level, summary, details }) {
+  return h('section', { class: `panel tile answer is-${level}`, 'aria-label': title },
+    h('h2', {}, h('a', { href }, title)), h('strong', {}, summary),
+    details.map((text) => muted(message(text))));
 }
 
 /** @param {Status} status */

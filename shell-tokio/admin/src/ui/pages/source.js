@@ -76,14 +76,15 @@ function replicationPanel(status, isAdmin) {
   const state = cluster.sourceState(status);
   const isStreaming = state[0] === 'ok';
   const { schema } = status;
-  const [tone, commits, meaning] = cluster.commitState(status);
+  const { commits } = status.answers;
+  const tone = /** @type {import('../dom.js').Tone} */ (commits.level);
   const control = isAdmin && status.leader !== null && (source.state === 'paused'
     ? button('Resume…', () => resume(status))
     : button('Pause…', () => pause(status)));
   return panel('Replication', control,
     facts([
       ['Source', [h('strong', {}, cluster.address(source)), ' ', badge(...state)]],
-      ['Commits', [badge(tone, commits), ' ', muted(meaning)]],
+      ['Commits', [badge(tone, commits.summary), ' ', muted(commits.details.join(' '))]],
       ['Lag', isStreaming && source.behind_ms !== null && duration(source.behind_ms / 1000)],
       ['MySQL version', source.version],
       ['User', source.user],

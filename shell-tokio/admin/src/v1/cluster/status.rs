@@ -9,9 +9,12 @@ use axum::response::Response;
 use axum::{Extension, Json};
 use kingbus_admin_api::cluster::{NodeStatus, ReadinessQuery};
 use kingbus_api::alert::{AlertStatus, Kind};
+use kingbus_api::answers::{Answers, ArchiveState};
 use kingbus_api::status::Status;
 use kingbus_api::streams::{DEFAULT, with_stream_option};
+use kingbus_archive::{LogState, Recovery};
 use kingbus_platform::metrics::history::Sample;
+use kingbus_platform::os;
 use tokio::time::timeout;
 
 use crate::monitoring::metrics;
@@ -76,6 +79,7 @@ pub(crate) async fn status(
         .map(str::to_owned)
         .collect();
     Ok(Json(NodeStatus {
+        answers: Some(Answers::of(&status, &archive_state(&port, &status))),
         status,
         cluster_uuid: is_default.then(|| port.own.server_uuid.to_string()),
         quota_bytes: port.quota_bytes(),
@@ -85,6 +89,18 @@ pub(crate) async fn status(
             .is_about_all(&named)
             .then(|| port.host.lock().view().overview()),
     }))
+}
+
+/// Uses the last listing, so that the status never waits for the storage.
+fn archive_state(port: &Port, status: &Status) -> ArchiveState {
+    let archive = port.dumps.archive();
+    if archive.settings().is_none() {
+        return ArchiveState::Unconfigured;
+    }
+    let Some(seen) = archive.seen() else {
+        return ArchiveState::Unlisted;
+    };
+    Recovery::new(&seen.contents, Some(&LogState::from(status))).archive_state(os::unix_time())
 }
 
 pub(crate) async fn history(port: Port) -> Result<Json<Vec<Sample>>, Response> {
