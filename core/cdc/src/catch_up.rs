@@ -5,7 +5,8 @@ use std::sync::Arc;
 use kingbus_binlog::scn::Scn;
 use kingbus_schema::History;
 
-use crate::stream::{Changes, Unreadable};
+use crate::Unreadable;
+use crate::stream::Changes;
 
 /// Applies the DDL in a binlog dump to a history.
 pub struct CatchUp {

@@ -1,5 +1,8 @@
 //! Defines the errors of decoding a transaction.
 
+use std::fmt;
+
+use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_base::budget::Exhausted;
 use kingbus_rows::error::RowError;
 
@@ -46,4 +49,28 @@ pub enum TableError {
         table: String,
         column: String,
     },
+}
+
+/// The error for a change that cannot be decoded.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Unreadable {
+    /// The transaction's SCN.
+    pub scn: u64,
+    pub text: String,
+}
+
+impl fmt::Display for Unreadable {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "transaction {}: {}", self.scn, self.text)
+    }
+}
+
+impl From<Unreadable> for Refusal {
+    fn from(error: Unreadable) -> Refusal {
+        let text = format!(
+            "{}. To continue without this change, resume with errors=skip (--skip-errors)",
+            error.to_string().trim_end_matches('.')
+        );
+        Refusal::new(ErrorCode::Rejected, text)
+    }
 }

@@ -9,7 +9,7 @@ use kingbus_binlog::gtid::GtidSet;
 use kingbus_binlog::scn::Scn;
 
 use crate::StreamOptions;
-use crate::snapshot::SnapshotOptions;
+use crate::options::SnapshotOptions;
 
 /// Interval at which an idle consumer receives a heartbeat.
 pub const HEARTBEAT_MS: u64 = 1_000;

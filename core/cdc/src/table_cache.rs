@@ -13,7 +13,7 @@ use kingbus_rows::table_map::{self, Column, MetadataLevel, Table};
 use kingbus_schema::filter::shadow;
 use kingbus_schema::{Cascade, Ddl, Definition, Name, SchemaFollower, Selection, fold_case};
 
-use super::stream::StreamOptions;
+use crate::StreamOptions;
 use crate::column_rules::SeenRenames;
 use crate::connect::{RecordShape, RecordStyle};
 use crate::error::{DecodeError, TableError};

@@ -12,8 +12,8 @@ use kingbus_schema::{Definition, Family, Name, SchemaFollower};
 
 use self::schema::TableSchemas;
 use crate::StreamOptions;
+use crate::described_column::described_column;
 use crate::routing::{Routing, TABLE_FIELD, table_identifier};
-use crate::snapshot::described_column;
 use crate::table_cache::Tables;
 
 /// The schemas of a table's records, as JSON.

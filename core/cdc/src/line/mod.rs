@@ -28,9 +28,9 @@ pub(crate) use self::notice::{Columns, Detail, Notice, TableDdl};
 use self::recorder::Recorder;
 use super::resume::LinePosition;
 use super::scanner::Scanner;
-use super::stream::{StreamOptions, Unreadable};
 use crate::event::{Defect, Encoding};
 use crate::table_cache::SelectedTable;
+use crate::{StreamOptions, Unreadable};
 
 pub const CONNECTION_UNKNOWN: &str =
     "the binlog does not say which connection wrote this. MariaDB logs that from 11.5 on";

@@ -8,8 +8,8 @@ use kingbus_rows::key::RowKey;
 use kingbus_schema::{Name, Selection, fold_case, is_system_database, service_tables};
 
 use super::Rows;
+use crate::StreamOptions;
 use crate::snapshot::error::ReadError;
-use crate::stream::StreamOptions;
 use crate::table_cache::Scope;
 
 /// The rows of one job, within the tables and columns of its stream.

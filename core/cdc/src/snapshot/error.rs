@@ -3,9 +3,11 @@
 use kingbus_base::invalid::InvalidValue;
 use kingbus_rows::error::KeyError;
 
-use super::layout::KEY_BYTES_MAX;
 use crate::Unreadable;
 use crate::error::TableError;
+
+/// The last key is part of the position.
+pub(super) const KEY_BYTES_MAX: usize = 8 << 10;
 
 const KEYLESS: &str =
     "Without a key, a table must be InnoDB, and cannot be read by key range or with --lines rows";

@@ -7,22 +7,18 @@ use kingbus_base::reader::Reader;
 use kingbus_rows::image::Cell;
 use kingbus_rows::key::{Part, RowKey};
 use kingbus_rows::sql;
-use kingbus_rows::table_map::consistency::geometry_type;
 use kingbus_rows::table_map::{Column, Kind, MetadataLevel, Table};
-use kingbus_rows::value::decimal::Shape;
 use kingbus_rows::value::selected;
+use kingbus_schema::Name;
 use kingbus_schema::charset::Charset;
-use kingbus_schema::{Encoding, Name, string_literals};
 
 use super::chunk::read_row;
 use super::{Chunk, Rows, Select, Target};
-use crate::snapshot::error::ReadError;
+use crate::described_column::described_column;
+use crate::snapshot::error::{KEY_BYTES_MAX, ReadError};
 
-/// The last key is part of the position.
-pub(super) const KEY_BYTES_MAX: usize = 8 << 10;
 /// The place of `COLUMN_KEY` in the description of a column.
 const COLUMN_KEY_AT: usize = 5;
-const IS_NULLABLE_AT: usize = 6;
 
 /// The selected columns of a table.
 #[derive(Debug)]
@@ -444,66 +440,6 @@ fn unique_index<'a>(
         })
     });
     Some((index, parts.collect::<Option<_>>()?))
-}
-
-/// Parses a column as `information_schema` describes it.
-pub(crate) fn described_column(row: &[String]) -> Option<Column> {
-    let [name, data_type, column_type, charset, _collation, ..] = row else {
-        return None;
-    };
-    let mut sizes = column_type
-        .split(['(', ',', ')'])
-        .skip(1)
-        .map(|size| size.parse().unwrap_or(0));
-    let (size, scale) = (sizes.next().unwrap_or(0), sizes.next().unwrap_or(0));
-    let geometry_type = geometry_type(&data_type.replace("geometrycollection", "geomcollection"));
-    let (encoding, len) = Encoding::of_type(data_type).unwrap_or((Encoding::Plain, 0));
-    let kind = match data_type.as_str() {
-        _ if encoding.is_shown_as_text() => Kind::Char(len),
-        "tinyint" => Kind::Int(1),
-        "smallint" => Kind::Int(2),
-        "mediumint" => Kind::Int(3),
-        "int" => Kind::Int(4),
-        "bigint" => Kind::Int(8),
-        "float" => Kind::Float,
-        "double" => Kind::Double,
-        "decimal" => Kind::Decimal(Shape {
-            precision: size,
-            scale,
-        }),
-        "year" => Kind::Year,
-        "date" => Kind::Date,
-        "time" => Kind::Time(size),
-        "datetime" => Kind::DateTime(size),
-        "timestamp" => Kind::Timestamp(size),
-        "bit" => Kind::Bit(size),
-        "enum" => Kind::Enum(2),
-        "set" => Kind::Set(8),
-        "json" => Kind::Json(4),
-        "vector" => Kind::Vector(4),
-        "binary" => Kind::Char(size.into()),
-        other
-            if ["char", "binary", "text", "blob"]
-                .iter()
-                .any(|end| other.ends_with(end)) =>
-        {
-            Kind::Text(4)
-        }
-        _ => geometry_type.map(|_| Kind::Geometry(4))?,
-    };
-    Some(Column {
-        unsigned: column_type.contains(" unsigned"),
-        nullable: row.get(IS_NULLABLE_AT).is_none_or(|text| text != "NO"),
-        encoding,
-        geometry_type,
-        charset: Charset::named(if charset.is_empty() {
-            "binary"
-        } else {
-            charset
-        }),
-        values: string_literals(column_type).map(Some).collect(),
-        ..Column::new(kind, name.clone())
-    })
 }
 
 #[test]

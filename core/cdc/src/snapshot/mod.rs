@@ -42,36 +42,17 @@ use self::contention::{Contention, Hold};
 use self::failures::Failures;
 use self::floors::Floors;
 pub use self::layout::Layout;
-pub(crate) use self::layout::described_column;
 pub use self::milestone::Milestone;
 use self::plan::Plan;
 pub use self::reader::Reader;
 pub use self::request::{Delay, Found, READERS_MAX, Read, Reply, Request, Select, Watermarks};
 use self::window::Window;
 use crate::line::Lines;
+pub use crate::options::SnapshotOptions;
 use crate::table_cache::{SelectedTable, Tables};
 
 /// The result of a statement.
 pub type Rows = Vec<Vec<String>>;
-
-#[derive(Clone, Debug, Default)]
-pub struct SnapshotOptions {
-    /// The transactions before the start of the stream.
-    pub executed: GtidSet,
-    /// `None` until a snapshot is requested.
-    pub progress: Option<Progress>,
-    /// The XA mode to record in positions, unless it can never change.
-    pub xa_at_commit: Option<bool>,
-    pub rows_per_s_max: Option<u64>,
-    /// Lets a simulation read small tables in many chunks.
-    pub chunk_rows_max: Option<u64>,
-    /// Continue past `until` while there are rows to read.
-    pub extends_until: bool,
-    /// A failure suspends the snapshot instead of ending the stream.
-    pub retries_failures: bool,
-    /// Refuse tables without a key, because the consumer is not told where they start.
-    pub needs_keys: bool,
-}
 
 #[derive(Debug, Default)]
 pub(crate) struct Snapshot {

@@ -11,12 +11,12 @@ use kingbus_rows::image::table_id;
 use kingbus_rows::table_map::{self, Table};
 use kingbus_schema::{SchemaFollower, Statement, TableMap};
 
+use super::ddl;
 use super::memory::{EVENT_EXPANSION, Memory, SMALL_EVENT_BYTES};
 use super::rows::{PendingRows, is_rows};
 use super::unlogged::Unlogged;
 use super::warnings::{TableWarning, Warnings};
 use super::xa::Xa;
-use super::{StreamOptions, Unreadable, ddl};
 use crate::error::DecodeError;
 use crate::event::Event;
 use crate::line::{Lines, Op, Transaction};
@@ -24,6 +24,7 @@ use crate::scanner::STATEMENT_BYTES_SHOWN;
 use crate::snapshot::Snapshot;
 use crate::statement::statement;
 use crate::table_cache::{Mapping, Tables};
+use crate::{StreamOptions, Unreadable};
 
 /// Longest event that is decoded. Only an event with a single huge row is longer.
 const EVENT_BYTES_MAX: usize = 64 << 20;

@@ -2,10 +2,10 @@
 
 use kingbus_binlog::event::{Checksum, FormatDescription, HEADER_LEN, Header, kind};
 
-use super::Unreadable;
 use super::compressed::Decompressor;
 use super::decoder::Decoder;
 use super::memory::SMALL_EVENT_BYTES;
+use crate::Unreadable;
 use crate::error::DecodeError;
 
 /// This much of an event tells what to do with the rest. It covers a table ID, and the headers of a

@@ -21,114 +21,25 @@ mod warnings;
 mod writes;
 mod xa;
 
-use std::fmt;
 use std::sync::Arc;
 
-use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_api::refusal::Refusal;
 use kingbus_api::status::Status;
-use kingbus_base::budget::{Exhausted, Share};
+use kingbus_base::budget::Exhausted;
 use kingbus_binlog::event::Checksum;
 use kingbus_binlog::scn::Scn;
-use kingbus_rows::{Decimals, Format};
-use kingbus_schema::{History, ReadOutlook, Selection, SourceTraits};
+use kingbus_schema::{History, ReadOutlook};
 
 use self::decoder::{Decoder, Purpose};
 use self::input::Input;
 pub(crate) use self::memory::OUT_BYTES;
 pub use self::service_writes::ServiceWrites;
 pub use self::writes::{Write, Writes};
-use crate::event::{Encoding, Event};
-use crate::resume::LinePosition;
-use crate::routing::Routing;
-use crate::scanner::NewScanner;
-use crate::snapshot::SnapshotOptions;
+use crate::event::Event;
+use crate::{StreamOptions, Unreadable};
 
 /// One call decodes at most this many events or blocks, even if they produce no lines.
 const STEPS_MAX: usize = 4_096;
-
-/// The options and privileges of a consumer's stream.
-#[derive(Clone, Debug, Default)]
-pub struct StreamOptions {
-    /// The requested tables and columns.
-    pub filter: Selection,
-    /// Those that the consumer may read.
-    pub privileges: Selection,
-    pub format: Format,
-    /// Add the primary key in formats that do not always have it.
-    pub with_keys: bool,
-    /// Wrap each row in its Kafka Connect schema.
-    pub with_schema: bool,
-    /// Omit all other lines, except those that report lost or rolled-back rows.
-    pub rows_only: bool,
-    /// Deliver only the transactions of this connection to the source.
-    pub connection: Option<u32>,
-    /// Add the connection's ID to each line.
-    pub with_connection: bool,
-    /// Deliver the rows of an XA transaction with its commit.
-    pub xa_at_commit: bool,
-    /// Each line is a server-sent event.
-    pub is_event_stream: bool,
-    /// Report undecodable changes as lines instead of failing.
-    pub tolerant: bool,
-    /// The last line that the consumer has of the first transaction.
-    pub after_line: Option<LinePosition>,
-    /// The last transaction to deliver.
-    pub until: Option<Scn>,
-    /// Supplies column metadata that the binlog omits.
-    pub history: Option<Arc<History>>,
-    pub source: SourceTraits,
-    /// The consumer's share of the memory budget.
-    pub share: Share,
-    /// Set if the stream has a snapshot, or may be asked for one.
-    pub snapshot: Option<SnapshotOptions>,
-    /// Write a change of the primary key as a delete and an insert, as the Debezium format always does.
-    pub splits_key_changes: bool,
-    /// Debezium's `topic.prefix`.
-    pub server_name: Option<String>,
-    pub decimals: Decimals,
-    /// Write exactly Debezium's keys and schemas. It does not work with [`Encoding::Line`].
-    pub is_debezium_compatible: bool,
-    /// Decides which of a Kafka sink's keys name their table.
-    pub routing: Option<Routing>,
-    /// Write the result of this scan instead of the changes.
-    pub scan: Option<Arc<dyn NewScanner>>,
-    /// Set for a sink, which [turns the output into events](Changes::events).
-    pub events: Option<Encoding>,
-    /// Whether the sink has passed row changes while no foreign keys were known.
-    pub misses_cascades: bool,
-    /// Whether the cutover of an online schema change makes a table stale only if its `ALTER` would.
-    pub trusts_cutovers: bool,
-}
-
-impl StreamOptions {
-    pub fn server_name(&self) -> &str {
-        self.server_name.as_deref().unwrap_or("kingbus")
-    }
-}
-
-/// The error for a change that cannot be decoded.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Unreadable {
-    /// The transaction's SCN.
-    pub scn: u64,
-    pub text: String,
-}
-
-impl fmt::Display for Unreadable {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "transaction {}: {}", self.scn, self.text)
-    }
-}
-
-impl From<Unreadable> for Refusal {
-    fn from(error: Unreadable) -> Refusal {
-        let text = format!(
-            "{}. To continue without this change, resume with errors=skip (--skip-errors)",
-            error.to_string().trim_end_matches('.')
-        );
-        Refusal::new(ErrorCode::Rejected, text)
-    }
-}
 
 /// A consumer's change stream: binlog in, JSON lines out.
 #[derive(Debug)]

@@ -3,8 +3,9 @@
 use kingbus_binlog::event::Query;
 use kingbus_schema::{Ddl, Name, Statement, fold_case, service_tables, target, tool_tables};
 
+use super::ddl;
 use super::decoder::{Decoder, Pending, Purpose};
-use super::{Unreadable, ddl};
+use crate::Unreadable;
 use crate::line::Op;
 use crate::statement::{StatementKind, accessed_databases, classify};
 

@@ -3,9 +3,9 @@
 use kingbus_binlog::event::kind;
 use kingbus_rows::image::{Rows, ends_statement, flags, table_id};
 
-use super::Unreadable;
 use super::decoder::{Decoder, Pending};
 use super::memory::OUT_BYTES;
+use crate::Unreadable;
 use crate::table_cache::Mapping;
 
 /// The rows of one event are split across batches at this size.

@@ -9,9 +9,9 @@ use kingbus_rows::image::flags;
 use kingbus_rows::table_map::Table;
 use kingbus_schema::{Consumer, Ddl, History, Name, Statement};
 
-use super::StreamOptions;
 use super::cascades::Cascades;
 use super::decoder::Decoder;
+use crate::StreamOptions;
 use crate::event::Event;
 
 /// The flag of a rows event whose cascades are logged too. MySQL has it since 9.6.

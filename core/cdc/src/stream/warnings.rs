@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use kingbus_api::stream_position::Progress;
 use kingbus_schema::{History, Name};
 
-use super::StreamOptions;
+use crate::StreamOptions;
 use crate::line::Lines;
 use crate::snapshot::Milestone;
 use crate::table_cache::Scope;

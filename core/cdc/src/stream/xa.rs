@@ -10,8 +10,8 @@ use kingbus_base::budget::Reservation;
 use kingbus_binlog::event::{Checksum, Header, Query, clock, kind, mariadb};
 use kingbus_binlog::scn::Scn;
 
-use super::StreamOptions;
 use super::rows::is_rows;
+use crate::StreamOptions;
 use crate::statement::{StatementKind, classify, statement};
 
 /// How many prepared transactions are remembered. Any others are searched for.

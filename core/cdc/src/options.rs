@@ -1,0 +1,94 @@
+//! Defines the options of a change stream and of its snapshot.
+
+use std::sync::Arc;
+
+use kingbus_api::stream_position::Progress;
+use kingbus_base::budget::Share;
+use kingbus_binlog::gtid::GtidSet;
+use kingbus_binlog::scn::Scn;
+use kingbus_rows::{Decimals, Format};
+use kingbus_schema::{History, Selection, SourceTraits};
+
+use crate::event::Encoding;
+use crate::resume::LinePosition;
+use crate::routing::Routing;
+use crate::scanner::NewScanner;
+
+/// The options and privileges of a consumer's stream.
+#[derive(Clone, Debug, Default)]
+pub struct StreamOptions {
+    /// The requested tables and columns.
+    pub filter: Selection,
+    /// Those that the consumer may read.
+    pub privileges: Selection,
+    pub format: Format,
+    /// Add the primary key in formats that do not always have it.
+    pub with_keys: bool,
+    /// Wrap each row in its Kafka Connect schema.
+    pub with_schema: bool,
+    /// Omit all other lines, except those that report lost or rolled-back rows.
+    pub rows_only: bool,
+    /// Deliver only the transactions of this connection to the source.
+    pub connection: Option<u32>,
+    /// Add the connection's ID to each line.
+    pub with_connection: bool,
+    /// Deliver the rows of an XA transaction with its commit.
+    pub xa_at_commit: bool,
+    /// Each line is a server-sent event.
+    pub is_event_stream: bool,
+    /// Report undecodable changes as lines instead of failing.
+    pub tolerant: bool,
+    /// The last line that the consumer has of the first transaction.
+    pub after_line: Option<LinePosition>,
+    /// The last transaction to deliver.
+    pub until: Option<Scn>,
+    /// Supplies column metadata that the binlog omits.
+    pub history: Option<Arc<History>>,
+    pub source: SourceTraits,
+    /// The consumer's share of the memory budget.
+    pub share: Share,
+    /// Set if the stream has a snapshot, or may be asked for one.
+    pub snapshot: Option<SnapshotOptions>,
+    /// Write a change of the primary key as a delete and an insert, as the Debezium format always does.
+    pub splits_key_changes: bool,
+    /// Debezium's `topic.prefix`.
+    pub server_name: Option<String>,
+    pub decimals: Decimals,
+    /// Write exactly Debezium's keys and schemas. It does not work with [`Encoding::Line`].
+    pub is_debezium_compatible: bool,
+    /// Decides which of a Kafka sink's keys name their table.
+    pub routing: Option<Routing>,
+    /// Write the result of this scan instead of the changes.
+    pub scan: Option<Arc<dyn NewScanner>>,
+    /// Set for a sink, which [turns the output into events](crate::Changes::events).
+    pub events: Option<Encoding>,
+    /// Whether the sink has passed row changes while no foreign keys were known.
+    pub misses_cascades: bool,
+    /// Whether the cutover of an online schema change makes a table stale only if its `ALTER` would.
+    pub trusts_cutovers: bool,
+}
+
+impl StreamOptions {
+    pub fn server_name(&self) -> &str {
+        self.server_name.as_deref().unwrap_or("kingbus")
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct SnapshotOptions {
+    /// The transactions before the start of the stream.
+    pub executed: GtidSet,
+    /// `None` until a snapshot is requested.
+    pub progress: Option<Progress>,
+    /// The XA mode to record in positions, unless it can never change.
+    pub xa_at_commit: Option<bool>,
+    pub rows_per_s_max: Option<u64>,
+    /// Lets a simulation read small tables in many chunks.
+    pub chunk_rows_max: Option<u64>,
+    /// Continue past `until` while there are rows to read.
+    pub extends_until: bool,
+    /// A failure suspends the snapshot instead of ending the stream.
+    pub retries_failures: bool,
+    /// Refuse tables without a key, because the consumer is not told where they start.
+    pub needs_keys: bool,
+}
