@@ -4,6 +4,7 @@ mod checkout;
 mod conventions;
 mod doc_examples;
 mod gate;
+mod imports;
 mod links;
 mod scripts;
 mod workspace;

@@ -1,5 +1,6 @@
 //! Defines the command line and dispatches its subcommands.
 
+mod archive;
 mod backup;
 mod binlog;
 pub mod booleans;
@@ -28,8 +29,8 @@ use kingbus_platform::config::{Config, Log, Record};
 use kingbus_store::node::identity::stored_uuid;
 use serde_json::json;
 
+use self::archive::{ArchiveCommand, LocationArgs};
 use self::backup::BackupCommand;
-use self::binlog::archive::{ArchiveCommand, LocationArgs};
 use self::binlog::dump::DumpArgs;
 use self::binlog::find::FindArgs;
 use self::binlog::listings::BinlogsCommand;
@@ -42,6 +43,7 @@ use self::cdc::history::{HistoryArgs, RowIndexCommand};
 use self::cdc::query_server::QueryServerCommand;
 use self::cdc::sink::SinkCommand;
 use self::cdc::{top, undo};
+use self::client::failure;
 use self::client::fleet::ScopeArgs;
 use self::client::local_node;
 use self::client::node_args::{ClusterArgs, NodeArgs};
@@ -59,8 +61,8 @@ use self::source::SourceCommand;
 use self::source::candidates::CandidatesCommand;
 use self::source::failover::{FailoverCommand, SwitchoverArgs};
 use self::status::StatusArgs;
+use self::terminal::output;
 use self::terminal::output::done;
-use self::terminal::{failure, output};
 use crate::binlog::retention::RetentionCommand;
 use crate::cdc::consumers::ConsumersCommand;
 use crate::cdc::schema::SchemaCommand;

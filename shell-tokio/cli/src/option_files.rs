@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result, anyhow};
 use kingbus_platform::config::user_input;
 use kingbus_platform::secret::Secret;
 
-use super::init::terminal::{Terminal, handle_interrupt};
+use super::terminal::tty::{Terminal, handle_interrupt};
 
 /// Reads a secret from a file or an environment variable.
 pub(crate) fn secret(file: Option<&PathBuf>, option: &str, name: &str) -> Result<Option<Secret>> {

@@ -15,9 +15,9 @@ use kingbus_platform::os;
 use kingbus_provision::Login;
 use serde_json::json;
 
-use super::location::{ArchiveArgs, list_backups, refreshed_status};
 use super::new_name;
-use crate::binlog::archive::block_on;
+use crate::archive::block_on;
+use crate::archive::location::{ArchiveArgs, list_backups, refreshed_status};
 use crate::binlog::restore::job::{Access, Job, clock_time};
 use crate::binlog::restore::point::PointArgs;
 use crate::binlog::restore::server_args::ChannelArgs;

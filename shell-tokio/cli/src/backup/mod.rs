@@ -3,8 +3,7 @@
 
 mod create;
 mod drill;
-pub(crate) mod location;
-pub(crate) mod tool;
+mod tool;
 
 use std::io::{IsTerminal as _, Write as _, stdout};
 use std::path::{Path, PathBuf};
@@ -21,8 +20,8 @@ use serde_json::json;
 
 use self::create::CreateArgs;
 use self::drill::DrillArgs;
-use self::location::list_backups;
-use crate::binlog::archive::{LocationArgs, block_on};
+use crate::archive::location::list_backups;
+use crate::archive::{LocationArgs, block_on};
 use crate::binlog::restore::job::download;
 use crate::binlog::restore::unpack::position;
 use crate::client::note;

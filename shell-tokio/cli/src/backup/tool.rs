@@ -7,15 +7,10 @@ use anyhow::{Context as _, Result, ensure};
 use kingbus_archive_storage::BackupUpload;
 use kingbus_platform::config::units;
 use kingbus_platform::os;
-use kingbus_provision::Tools;
-use kingbus_source::Release;
 use tokio::io::AsyncReadExt as _;
 use tokio::time::timeout;
 
-use crate::servers::dump::release_of;
 use crate::terminal::progress;
-
-pub(crate) const MARIADB_BACKUP: &str = "mariadb-backup";
 
 /// A dump starts with a global lock. While it waits for that behind a long query, all writes wait too.
 pub(super) const LOCK_TIMEOUT: Duration = Duration::from_secs(60);
@@ -72,24 +67,4 @@ pub(super) async fn stream(
     let status = ended.with_context(|| format!("{name} does not exit"))??;
     ensure!(status.success(), "{name} has failed ({status}).");
     first_s.with_context(|| format!("{name} has written nothing to its standard output."))
-}
-
-/// Finds the `mariadb-backup` for a server of this version.
-pub(crate) fn mariadb_backup_for(server_version: &str) -> Result<Tools> {
-    let server = Release::of(server_version);
-    ensure!(
-        server.flavor().is_mariadb(),
-        "{MARIADB_BACKUP} works only with MariaDB. For XtraBackup, give its command after `--`."
-    );
-    let release = release_of(MARIADB_BACKUP, server.flavor())?;
-    let Release([major, minor, _]) = server;
-    ensure!(
-        release.0[..2] == [major, minor],
-        "The {MARIADB_BACKUP} on the PATH is not of version {major}.{minor}, as the server is."
-    );
-    Ok(Tools {
-        dump: MARIADB_BACKUP.to_owned(),
-        client: String::new(),
-        release,
-    })
 }

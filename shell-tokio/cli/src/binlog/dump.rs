@@ -14,12 +14,12 @@ use kingbus_binlog::gtid::GtidSet;
 use kingbus_platform::os;
 use serde_json::json;
 
-use super::file_order;
 use super::find::{locate, note_ambiguity, parse_position};
-use super::output_file::NewFile;
-use super::remote_files::RemoteFile;
 use super::restore::target;
+use crate::archive::file_order;
+use crate::archive::output_file::NewFile;
 use crate::client::node_args::NodeArgs;
+use crate::client::remote_files::RemoteFile;
 use crate::client::{Client, note};
 use crate::status::fetch_status;
 use crate::terminal::output::json_only;

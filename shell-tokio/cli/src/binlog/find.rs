@@ -14,8 +14,8 @@ use kingbus_platform::os::timestamp;
 use serde::Serialize;
 use serde_json::json;
 
-use super::remote_files::RemoteFile;
 use crate::client::node_args::NodeArgs;
+use crate::client::remote_files::RemoteFile;
 use crate::client::{Client, ClientError, note};
 use crate::status::fetch_status;
 use crate::terminal::output::{is_json, pretty, say, show};

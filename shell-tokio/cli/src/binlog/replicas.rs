@@ -12,10 +12,11 @@ use serde_json::json;
 use crate::client::fleet::{Fleet, OfStream, ScopeArgs};
 use crate::client::node_args::NodeArgs;
 use crate::client::note;
+use crate::client::response;
 use crate::servers::compare::CompareArgs;
 use crate::servers::replicas::{AttachArgs, RebuildArgs, ReplicaArgs};
 use crate::status::text::table;
-use crate::terminal::output::{is_json, json_only, message, response, show};
+use crate::terminal::output::{is_json, json_only, message, show};
 
 const HEADS: [&str; 8] = [
     "NODE",

@@ -14,12 +14,12 @@ use kingbus_log::members::configured;
 use kingbus_platform::config::Config;
 use sha2::{Digest, Sha256};
 
-use super::archive::{self, block_on};
-use super::remote_files::RemoteFile;
+use crate::archive::{self, block_on};
 use crate::booleans::BooleanArg as _;
 use crate::client::Client;
 use crate::client::fleet::Fleet;
 use crate::client::node_args::NodeArgs;
+use crate::client::remote_files::RemoteFile;
 use crate::offline::inspect_log;
 use crate::terminal::output;
 use crate::terminal::progress::Progress;

@@ -12,8 +12,9 @@ use serde_json::json;
 
 use crate::binlog::find::locate;
 use crate::client::node_args::NodeArgs;
+use crate::client::response;
 use crate::status::text::table;
-use crate::terminal::output::{done, message, response};
+use crate::terminal::output::{done, message};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ConsumersCommand {

@@ -12,7 +12,8 @@ use kingbus_platform::config::units::bytes;
 use super::top::{by_connection, unrelated};
 use crate::client::node_args::NodeArgs;
 use crate::client::note;
-use crate::terminal::output::{Incomplete, is_json, message, response, show};
+use crate::client::response;
+use crate::terminal::output::{Incomplete, is_json, message, show};
 
 /// A longer value of a change is cut, except with `--json`.
 const VALUE_CHARS_MAX: usize = 200;

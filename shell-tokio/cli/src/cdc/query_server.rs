@@ -6,15 +6,15 @@ use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand};
 use kingbus_admin_api::cdc::NewQueryServer;
 use kingbus_admin_api::endpoints;
-use kingbus_api::cdc::{QueryServerHealth, QueryServerStatus};
 use kingbus_base::text::printable;
-use kingbus_platform::config::units::span;
 
 use crate::client::node_args::NodeArgs;
 use crate::client::note;
+use crate::client::response;
 use crate::option_files::{optional_text, secret};
-use crate::source::tls_args::TlsArgs;
-use crate::terminal::output::{message, response};
+use crate::servers::tls_args::TlsArgs;
+use crate::status::cdc::query_server;
+use crate::terminal::output::message;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum QueryServerCommand {
@@ -60,7 +60,7 @@ impl QueryServerCommand {
                 |server: Option<_>| {
                     server
                         .as_ref()
-                        .map_or("No query server is configured.".to_owned(), describe)
+                        .map_or("No query server is configured.".to_owned(), query_server)
                         + "\n"
                 },
             ),
@@ -106,38 +106,4 @@ impl SetArgs {
         }
         message("Set the query server. `kingbus query-server` shows its health and lag.")
     }
-}
-
-pub(crate) fn describe(server: &QueryServerStatus) -> String {
-    let health = match &server.health {
-        None => "not checked yet".to_owned(),
-        Some(QueryServerHealth {
-            error: Some(text), ..
-        }) => text.clone(),
-        Some(QueryServerHealth {
-            lag_transactions: 0,
-            ..
-        }) => "healthy, no lag".to_owned(),
-        Some(health) => format!(
-            "lag {} ({} transaction{})",
-            span(health.lag_ms / 1_000),
-            health.lag_transactions,
-            if health.lag_transactions == 1 {
-                ""
-            } else {
-                "s"
-            }
-        ),
-    };
-    let role = if server.follows_source {
-        " (the current source)"
-    } else {
-        ""
-    };
-    printable(&format!(
-        "{}@{}{role}: {health}",
-        server.user,
-        server.address.as_deref().unwrap_or("none")
-    ))
-    .into_owned()
 }

@@ -4,12 +4,13 @@ use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
 use kingbus_admin_api::cdc::{WantedAvroSchemas, WantedTables};
 use kingbus_admin_api::endpoints;
-use kingbus_api::schema::{ColumnDescription, KnownTable, NameOrigin, SchemaStatus};
+use kingbus_api::schema::{ColumnDescription, KnownTable};
 
-use crate::binlog::listings;
 use crate::client::node_args::NodeArgs;
+use crate::client::operation;
+use crate::client::response;
 use crate::status::text::table;
-use crate::terminal::output::{is_json, json_only, message, response, show};
+use crate::terminal::output::{is_json, json_only, message, show};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum SchemaCommand {
@@ -54,7 +55,7 @@ impl SchemaCommand {
                 tables,
             ),
             SchemaCommand::Avro(args) => avro(args),
-            SchemaCommand::Snapshot(node) => message(&listings::run_operation(
+            SchemaCommand::Snapshot(node) => message(&operation::run_operation(
                 &node.client()?,
                 &endpoints::SNAPSHOT_SCHEMA,
             )?),
@@ -110,44 +111,4 @@ fn tables(all: Vec<KnownTable>) -> String {
         [format!("{}.{}", one.database, one.table), columns]
     });
     table(["TABLE", "COLUMNS"], &rows.collect::<Vec<_>>())
-}
-
-/// Formats the `schema` lines of `kingbus status`.
-pub(crate) fn status_lines(status: &SchemaStatus) -> Vec<String> {
-    let report = &status.report;
-    let origin = match status.names {
-        NameOrigin::Binlog => "column names come from the binlog",
-        NameOrigin::History => "column names come from the schema history",
-        NameOrigin::Unknown => "the origin of column names is unknown",
-        NameOrigin::None => "the change stream has no column names",
-    };
-    let mut lines = vec![match report.tables {
-        _ if status.stopped => format!("{origin}; tracking is off until `kingbus schema snapshot`"),
-        Some(tables) => format!(
-            "{origin}; tables: {tables}, unknown: {}",
-            report.unknown_tables
-        ),
-        None => origin.to_owned(),
-    }];
-    lines.extend(
-        report
-            .error
-            .iter()
-            .map(|error| format!("cannot read table definitions: {error}")),
-    );
-    lines.extend(report.grant.iter().map(|grant| {
-        format!("to let kingbus see all table definitions, run on the source: {grant};")
-    }));
-    if report.unlogged_cascades > 0 {
-        let named = &report.unlogged_cascade_tables;
-        let more = match report.unlogged_cascades.saturating_sub(named.len() as u64) {
-            0 => String::new(),
-            more => format!(" and {more} more"),
-        };
-        lines.push(format!(
-            "the source does not log foreign key cascades, so the change stream misses them in {}{more}",
-            named.join(", ")
-        ));
-    }
-    lines
 }

@@ -8,8 +8,8 @@ use kingbus_api::inspection::{TableChanges, Top, TopConnection, TopTransaction};
 use kingbus_base::text::printable;
 
 use crate::client::node_args::NodeArgs;
+use crate::client::response;
 use crate::status::text::table;
-use crate::terminal::output::response;
 
 /// How many of a transaction's tables are shown.
 const TABLES_MAX: usize = 5;

@@ -15,10 +15,9 @@ use kingbus_base::types::NodeId;
 use kingbus_log::members::configured;
 use serde::Serialize;
 
+use super::failure;
 use super::node_args::{ClusterArgs, NodeArgs};
 use super::{Client, ClientError};
-use crate::status::fetch_status;
-use crate::terminal::failure;
 
 /// Well below the number of requests that an admin port serves at a time.
 const CONCURRENT_REQUESTS_MAX: usize = 8;
@@ -74,7 +73,7 @@ pub(crate) struct Fleet<'a> {
 impl<'a> Fleet<'a> {
     pub(crate) fn open(args: &'a ClusterArgs) -> Result<Fleet<'a>> {
         let first = args.client()?;
-        let status = fetch_status(&first)?;
+        let status = first.call(&endpoints::STATUS)?.parse()?;
         let own = configured(NodeId(status.status.node)).0;
         let nodes = status.overview.iter().flat_map(|all| &all.nodes);
         let others = nodes

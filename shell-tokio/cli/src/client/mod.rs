@@ -2,14 +2,17 @@
 
 mod election;
 mod error;
+pub(crate) mod failure;
 pub(crate) mod fleet;
 pub(crate) mod local_node;
 pub(crate) mod node_args;
+pub(crate) mod operation;
 pub(crate) mod polling;
+pub(crate) mod remote_files;
 mod selection;
 
 use std::error::Error as StdError;
-use std::io::{self, Write};
+use std::io;
 use std::marker::PhantomData;
 use std::sync::{Arc, Once};
 use std::time::Duration;
@@ -39,6 +42,8 @@ use tokio::net::lookup_host;
 use tokio::runtime::Runtime;
 
 pub(crate) use self::error::ClientError;
+pub(crate) use crate::terminal::output::note;
+use crate::terminal::output::{in_own_stream, is_json, pretty, show};
 
 /// Request timeout. Changing the source has to wait for a quorum.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -478,10 +483,15 @@ pub(crate) fn is_unset<B: Default + Serialize>(body: &B) -> bool {
     json!(body) == json!(B::default())
 }
 
-/// Prints a note to standard error.
-pub(crate) fn note(text: &str) {
-    // Ignore a closed standard error.
-    let _ = writeln!(std::io::stderr(), "{text}");
+/// Prints a node's response: unchanged with `--json`, and otherwise formatted by `text`.
+pub(crate) fn response<T: DeserializeOwned>(
+    json: Json<T>,
+    text: impl FnOnce(T) -> String,
+) -> Result<()> {
+    match is_json() {
+        true => show(&pretty(&json.value)),
+        false => show(&in_own_stream(&text(json.parse()?))),
+    }
 }
 
 #[cfg(test)]

@@ -5,15 +5,31 @@ use std::path::{Path, PathBuf};
 use anyhow::{Result, bail};
 use clap::Args;
 use kingbus_admin_api::headers::is_loopback;
+use kingbus_api::streams::{DEFAULT, parse_name};
 use kingbus_base::invalid::InvalidValue;
 use kingbus_platform::config::{ADMIN_DEFAULT, Config, user_input};
 
 use super::selection::choose;
 use super::{Client, Encryption, local_node, note};
-use crate::offline::stopped_node::StreamArg;
 use crate::option_files::{secret, text_of};
 
 const HEADING: &str = "Connection options";
+
+/// Selects the stream that a command works on.
+#[derive(Debug, Args)]
+pub(crate) struct StreamArg {
+    /// The stream, in a cluster with several sources
+    #[arg(long, value_name = "NAME", env = "KINGBUS_STREAM", value_parser = parse_name)]
+    #[arg(help_heading = HEADING)]
+    pub(crate) stream: Option<String>,
+}
+
+impl StreamArg {
+    /// Returns the stream's name, unless it is the default one.
+    pub(crate) fn other(&self) -> Option<&str> {
+        self.stream.as_deref().filter(|name| *name != DEFAULT)
+    }
+}
 
 /// The options that select a node and one of its streams.
 #[derive(Debug, Args)]

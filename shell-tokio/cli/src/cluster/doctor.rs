@@ -9,8 +9,8 @@ use kingbus_api::streams::{DEFAULT, with_stream_option};
 use kingbus_base::text::printable;
 use serde_json::json;
 
+use crate::client::failure;
 use crate::client::fleet::{Fleet, OfStream, ScopeArgs};
-use crate::terminal::failure;
 use crate::terminal::output::{in_own_stream, is_json, pretty, show};
 
 /// The same exit codes as `kingbus status --check`.

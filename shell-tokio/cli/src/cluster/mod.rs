@@ -9,6 +9,5 @@ mod stop_check;
 pub(crate) mod stream;
 mod stream_preview;
 mod stream_rollback;
-pub(crate) mod stream_text;
 pub(crate) mod upgrade;
 pub(crate) mod users;

@@ -22,16 +22,17 @@ use serde_json::json;
 use super::members_preview::{names, without_quorum};
 use super::stream_preview;
 use super::stream_rollback::roll_back;
-use super::stream_text::{self, joined};
 use crate::booleans::BooleanArg as _;
 use crate::client::node_args::ClusterArgs;
 use crate::client::polling::poll_after_change;
+use crate::client::response;
 use crate::client::{Client, note};
 use crate::source::SourceArgs;
 use crate::source::policy::abandoned_role;
 use crate::status::standby_warning;
+use crate::status::streams::{self, joined};
 use crate::terminal::confirm::ConfirmArgs;
-use crate::terminal::output::{Incomplete, done, json_only, message, response};
+use crate::terminal::output::{Incomplete, done, json_only, message};
 use crate::terminal::stall::StallArgs;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -143,7 +144,7 @@ impl StreamCommand {
         match self {
             StreamCommand::List(cluster) => response(
                 cluster.client()?.call(&endpoints::STREAMS)?,
-                |all: Overview| stream_text::streams(&all.streams),
+                |all: Overview| streams::streams(&all.streams),
             ),
             StreamCommand::Add {
                 stream,

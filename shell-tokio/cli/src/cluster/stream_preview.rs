@@ -10,8 +10,8 @@ use kingbus_node::io::is_stream_deletion;
 use kingbus_platform::config::units;
 
 use super::leader::TRANSFER_STALL;
-use super::stream_text::joined;
 use crate::client::{Client, note};
+use crate::status::streams::joined;
 use crate::terminal::confirm::ConfirmArgs;
 
 /// Warns if the timeline has a deleted stream with this name.

@@ -11,9 +11,10 @@ use kingbus_platform::os;
 use serde_json::json;
 
 use crate::client::node_args::NodeArgs;
+use crate::client::response;
 use crate::option_files::secret;
 use crate::status::text::table;
-use crate::terminal::output::{done, message, response};
+use crate::terminal::output::{done, message};
 
 const PASSWORD_VARIABLE: &str = "KINGBUS_USER_PASSWORD";
 

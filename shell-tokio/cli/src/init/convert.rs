@@ -10,9 +10,9 @@ use kingbus_platform::secret::Secret;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use super::terminal::note;
 use super::{InitArgs, legacy_config};
 use crate::option_files::text_of;
+use crate::terminal::tty::note;
 
 #[derive(Debug, Args)]
 pub(crate) struct ConvertArgs {

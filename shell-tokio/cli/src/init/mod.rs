@@ -11,7 +11,6 @@ mod prompts;
 mod render;
 mod replica;
 mod source_args;
-pub(crate) mod terminal;
 
 use std::path::PathBuf;
 
@@ -29,9 +28,9 @@ use self::paths::PathArgs;
 use self::prompts::Questions;
 use self::render::{Account, Answers};
 use self::source_args::SourceArgs;
-use self::terminal::{Terminal, note};
 use crate::option_files::secret;
-use crate::source::replica_sql::DialectArgs;
+use crate::servers::replica_sql::DialectArgs;
+use crate::terminal::tty::{Terminal, handle_interrupt, note};
 
 #[derive(Debug, Args)]
 pub(crate) struct InitArgs {
@@ -97,7 +96,7 @@ impl InitArgs {
         let file = self.place.file(owner.as_ref())?;
         let is_enough = self.source.source.is_some() && self.source.password()?.is_some();
         let questions = Questions(if is_enough { None } else { Terminal::open() });
-        terminal::handle_interrupt(questions.0.as_ref());
+        handle_interrupt(questions.0.as_ref());
         if questions.0.is_some() {
             note(
                 "Press Enter to accept the default in brackets, or Ctrl-C to quit without writing \

@@ -15,9 +15,9 @@ use super::cluster::{is_here, with_number};
 use super::paths::{self, Owner, SERVICE_CONFIG, SERVICE_DATA};
 use super::render::Answers;
 use super::replica;
-use super::terminal::note;
-use crate::source::replica_sql::Dialect;
+use crate::servers::replica_sql::Dialect;
 use crate::terminal::output::done;
+use crate::terminal::tty::note;
 
 /// A new node or cluster, ready to be written.
 #[derive(Debug)]

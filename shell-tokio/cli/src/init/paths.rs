@@ -14,8 +14,8 @@ use kingbus_platform::config::user_input;
 use kingbus_platform::os;
 
 use super::prompts::Questions;
-use super::terminal::WRITING;
 use crate::client::local_node;
+use crate::terminal::tty::WRITING;
 
 /// The user, configuration file and data directory that the packages set up for the service.
 const SERVICE_USER: &str = "kingbus";

@@ -4,7 +4,7 @@
 use anyhow::{Context as _, Result, anyhow};
 use kingbus_platform::secret::Secret;
 
-use super::terminal::Terminal;
+use crate::terminal::tty::Terminal;
 
 /// The source of answers: a terminal, if there is one.
 #[derive(Debug)]

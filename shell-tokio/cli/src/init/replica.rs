@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use kingbus_base::sql;
 
-use crate::source::replica_sql::Dialect;
+use crate::servers::replica_sql::Dialect;
 
 const LISTED: &str = "SELECT CHANNEL_NAME, HOST, PORT FROM \
     performance_schema.replication_asynchronous_connection_failover";
@@ -60,7 +60,7 @@ fn bare(host: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::source::replica_sql::DialectArgs;
+    use crate::servers::replica_sql::DialectArgs;
 
     fn dialect(version: &str) -> Dialect {
         DialectArgs::default().or_source(Some(version))

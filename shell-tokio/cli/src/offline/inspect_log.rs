@@ -14,7 +14,7 @@ use kingbus_store::disk::index::{Index, IndexError};
 use kingbus_store::disk::open::read_log;
 use kingbus_store::disk::{index_directory, log_directory};
 
-use crate::offline::stopped_node::StreamArg;
+use crate::client::node_args::StreamArg;
 use crate::terminal::progress::Progress;
 
 /// Rows read from the index at once.

@@ -3,8 +3,6 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
-use clap::Args;
-use kingbus_api::streams::{DEFAULT, parse_name};
 use kingbus_host::CopyId;
 use kingbus_platform::config::Config;
 use kingbus_platform::config::stream::{StreamCopy, copy_directory};
@@ -12,14 +10,7 @@ use kingbus_store::disk::copies;
 use kingbus_store::disk::data_dir::Directory;
 use kingbus_store::node::identity::Identity;
 
-/// Selects the stream that a command works on.
-#[derive(Debug, Args)]
-pub(crate) struct StreamArg {
-    /// The stream, in a cluster with several sources
-    #[arg(long, value_name = "NAME", env = "KINGBUS_STREAM", value_parser = parse_name)]
-    #[arg(help_heading = "Connection options")]
-    pub(crate) stream: Option<String>,
-}
+use crate::client::node_args::StreamArg;
 
 /// One stream's view of a locked data directory.
 pub(crate) struct StoppedNode {
@@ -42,11 +33,6 @@ pub(crate) fn config_of(node: &Config, id: CopyId) -> Config {
 }
 
 impl StreamArg {
-    /// Returns the stream's name, unless it is the default one.
-    pub(crate) fn other(&self) -> Option<&str> {
-        self.stream.as_deref().filter(|name| *name != DEFAULT)
-    }
-
     /// Returns the stream's directory within a node's.
     pub(crate) fn directory(&self, data: &Path) -> Result<PathBuf> {
         self.other().map_or(Ok(data.to_owned()), |name| {

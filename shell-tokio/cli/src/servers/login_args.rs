@@ -8,7 +8,7 @@ use kingbus_platform::config::new_source::NewSource;
 
 use super::connections::Connections;
 use crate::option_files::{prompt, secret};
-use crate::source::tls_args::TlsArgs;
+use crate::servers::tls_args::TlsArgs;
 
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Login to the MySQL servers")]

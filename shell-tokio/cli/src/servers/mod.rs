@@ -6,10 +6,13 @@ pub(crate) mod compare_world;
 pub(crate) mod connections;
 pub(crate) mod dump;
 pub(crate) mod login_args;
+pub(crate) mod mariadb_backup;
 pub(crate) mod prepare;
 pub(crate) mod provision_world;
+pub(crate) mod replica_sql;
 pub(crate) mod replicas;
 mod salvage;
+pub(crate) mod tls_args;
 
 use std::fmt::Write as _;
 

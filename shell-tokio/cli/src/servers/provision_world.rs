@@ -23,8 +23,8 @@ use kingbus_source::Reply;
 
 use super::connections::{Connection, Connections};
 use super::{dump, salvage, server};
-use crate::binlog::remote_files::RemoteFile;
 use crate::client::Client;
+use crate::client::remote_files::RemoteFile;
 use crate::status::fetch_status;
 use crate::terminal::output::detail;
 use crate::terminal::progress;

@@ -22,7 +22,7 @@ use super::{run, server};
 use crate::client::node_args::NodeArgs;
 use crate::client::{Client, note};
 use crate::option_files::{optional_text, prompt, secret};
-use crate::source::replica_sql::check_replication_password;
+use crate::servers::replica_sql::check_replication_password;
 use crate::terminal::confirm::ConfirmArgs;
 use crate::terminal::output::{detail, message};
 

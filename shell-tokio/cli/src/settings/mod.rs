@@ -1,21 +1,18 @@
 //! Implements `kingbus settings`.
 
 mod apply;
-pub(crate) mod archived;
 mod diff;
 mod file;
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Subcommand;
 use kingbus_admin_api::endpoints;
-use kingbus_settings::HEADER;
-use serde_json::Value;
 
 use self::apply::ApplyArgs;
+use crate::archive::settings::print;
 use crate::client::fleet::Fleet;
 use crate::client::node_args::NodeArgs;
 use crate::client::{Client, ClientError};
-use crate::terminal::output::{is_json, pretty, say};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum SettingsCommand {
@@ -58,14 +55,4 @@ fn export(node: &NodeArgs) -> Result<()> {
 
 fn fetch(client: &Client) -> Result<String, ClientError> {
     Ok(client.call(&endpoints::EXPORT_SETTINGS)?.parse()?.toml)
-}
-
-/// Prints the parts of several streams as one file.
-fn print(streams: impl IntoIterator<Item = String>) -> Result<()> {
-    let text = HEADER.to_owned() + &String::from_iter(streams);
-    if !is_json() {
-        return say(&text);
-    }
-    let value: Value = toml::from_str(&text).context("the settings are not valid TOML")?;
-    say(&pretty(&value))
 }

@@ -9,11 +9,12 @@ use kingbus_admin_api::source::NewCandidate;
 use kingbus_api::failover::{CheckCode, FailoverStatus};
 
 use super::failover::last_summary;
+use super::precheck::store_settings;
 use super::{ConnectionArgs, failover_text};
 use crate::client::node_args::NodeArgs;
+use crate::client::response;
 use crate::client::{Client, Json};
-use crate::terminal::confirm::store_settings;
-use crate::terminal::output::{message, response};
+use crate::terminal::output::message;
 
 /// How long a listing waits for the first check of a new candidate.
 const FIRST_CHECK_TIMEOUT: Duration = Duration::from_secs(7);

@@ -14,12 +14,13 @@ use serde_json::json;
 use super::candidates::checked_status;
 use super::failover_text;
 use super::policy::{PolicyChangeArgs, PromotionArgs, set_policy};
-use crate::binlog::listings;
 use crate::client::node_args::NodeArgs;
+use crate::client::operation;
+use crate::client::response;
 use crate::client::{Client, note};
 use crate::terminal::confirm::ask;
 use crate::terminal::interrupt::say_on_interrupt;
-use crate::terminal::output::{detail, done, message, response};
+use crate::terminal::output::{detail, done, message};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum FailoverCommand {
@@ -139,7 +140,7 @@ impl SwitchoverArgs {
                 }
             }
         };
-        let text = listings::watch_operation(&client, &request, &show_step)? + &steps;
+        let text = operation::watch_operation(&client, &request, &show_step)? + &steps;
         done(&text, json!({ "dry_run": self.dry_run }))
     }
 

@@ -4,8 +4,7 @@ pub(crate) mod candidates;
 pub(crate) mod failover;
 pub(crate) mod failover_text;
 pub(crate) mod policy;
-pub(crate) mod replica_sql;
-pub(crate) mod tls_args;
+mod precheck;
 
 use std::path::PathBuf;
 
@@ -20,14 +19,14 @@ use kingbus_platform::config::new_source::NewSource;
 use kingbus_platform::config::{parse_start, user_input};
 use serde_json::Value;
 
-use super::binlog::listings;
+use self::precheck::store_settings;
 use super::booleans::BooleanArg as _;
 use super::client::node_args::NodeArgs;
+use super::client::operation;
 use super::client::{Client, is_unset, note};
 use super::option_files::{optional_text, secret};
 use super::servers::prepare::{PrepareArgs, SemiSyncArgs};
 use super::status::{self, text};
-use super::terminal::confirm::store_settings;
 use super::terminal::output::{Incomplete, detail, is_json, message, pretty, say};
 use super::terminal::stall::StallArgs;
 
@@ -165,7 +164,7 @@ impl SourceCommand {
             SourceCommand::DisableSemiSync(semi_sync) => semi_sync.run(false),
             SourceCommand::Test { node, source } => {
                 let client = node.client()?;
-                message(&listings::run_operation(
+                message(&operation::run_operation(
                     &client,
                     &endpoints::TEST_SOURCE.body(&source.body()?),
                 )?)

@@ -1,6 +1,8 @@
 //! Implements `kingbus status`, including `--watch` and `--check`.
 
 mod archive;
+pub(crate) mod cdc;
+pub(crate) mod streams;
 pub(crate) mod text;
 
 use std::io::IsTerminal as _;
@@ -17,11 +19,11 @@ use kingbus_api::standby;
 use kingbus_api::states::SourceState;
 use serde_json::json;
 
+use super::client::failure;
 use super::client::node_args::NodeArgs;
+use super::client::response;
 use super::client::{Client, note};
-use super::cluster::stream_text;
-use super::terminal::failure;
-use super::terminal::output::{in_own_stream, is_json, json_only, pretty, response, say};
+use super::terminal::output::{in_own_stream, is_json, json_only, pretty, say};
 
 /// Refresh interval of `--watch`.
 const PAUSE: Duration = Duration::from_secs(2);
@@ -65,7 +67,7 @@ impl StatusArgs {
         let mut client = self.node.client()?;
         let colours = std::io::stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none();
         let describe = |client: &Client, status: &NodeStatus| match &status.overview {
-            Some(all) => stream_text::overview(all, colours),
+            Some(all) => streams::overview(all, colours),
             None => text::status(
                 status,
                 client.get(&endpoints::ARCHIVE).ok().as_ref(),
@@ -114,7 +116,7 @@ impl StatusArgs {
         let mut alerts = status
             .overview
             .as_ref()
-            .map_or(status.status.alerts, stream_text::alerts);
+            .map_or(status.status.alerts, streams::alerts);
         alerts.retain(|alert| alert.severity != Severity::Notice);
         // If the output is closed, only the exit code matters.
         let _ = say(&match is_json() {

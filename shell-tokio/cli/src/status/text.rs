@@ -17,7 +17,7 @@ use kingbus_base::types::NodeId;
 use kingbus_log::members::configured;
 use kingbus_platform::config::units::{bytes, span};
 
-use super::archive;
+use super::{archive, cdc};
 
 /// A member is shown as unreachable after this long. Members report once a second.
 const UNREACHABLE_MS_SHOWN: u64 = 2_500;
@@ -136,18 +136,14 @@ pub(crate) fn status(
         }
         line("version", version(status));
     }
-    for text in status
-        .schema
-        .iter()
-        .flat_map(crate::cdc::schema::status_lines)
-    {
+    for text in status.schema.iter().flat_map(cdc::schema_lines) {
         line("schema", printable(&text).into_owned());
     }
     if let Some(server) = &status.query_server {
-        line("queries", crate::cdc::query_server::describe(server));
+        line("queries", cdc::query_server(server));
     }
     for sink in &status.sinks {
-        line("sink", crate::cdc::sink::describe(sink));
+        line("sink", cdc::sink(sink));
     }
     if let Some(text) = archive.and_then(archive::describe) {
         line("archive", text);

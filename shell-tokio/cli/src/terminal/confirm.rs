@@ -2,15 +2,10 @@
 
 use anyhow::{Result, anyhow, bail};
 use clap::Args;
-use kingbus_admin_api::Done;
-use kingbus_admin_api::request::Request;
-use kingbus_admin_api::source::Precheck;
-use kingbus_api::refusal::ErrorCode;
 use serde_json::json;
 
 use super::output::{detail, done};
-use crate::client::Client;
-use crate::init::terminal::{Terminal, note};
+use super::tty::{Terminal, note};
 
 /// Flags of destructive commands.
 #[derive(Debug, Args)]
@@ -71,36 +66,6 @@ pub(crate) fn ask(question: &str) -> Result<()> {
         yes: false,
     };
     confirm.proceed(question, || Ok(String::new())).map(drop)
-}
-
-/// Stores a server's connection settings. If they do not work yet, it asks first or warns.
-///
-/// Returns whether the settings passed their test.
-pub(crate) fn store_settings(
-    client: &Client,
-    force: bool,
-    request: impl Fn(&Precheck) -> Request<Done>,
-) -> Result<bool> {
-    let send = |force: bool| {
-        client.call(&request(&Precheck {
-            force,
-            strict: !force,
-        }))
-    };
-    match send(force) {
-        Err(error) if error.code() == ErrorCode::Unavailable && !force => {
-            note(&format!(
-                "warning: these settings do not work yet: {error}\n"
-            ));
-            ask("Store them anyway?")?;
-            send(true)?;
-            Ok(false)
-        }
-        sent => {
-            sent?;
-            Ok(!force)
-        }
-    }
 }
 
 fn is_yes(answer: &str) -> Result<bool> {

@@ -4,7 +4,7 @@ use std::sync::Once;
 
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::client::note;
+use super::output::note;
 
 /// The exit code of a process that SIGINT has ended.
 const INTERRUPTED: i32 = 130;

@@ -6,10 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use kingbus_api::streams::with_stream_option;
-use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-
-use crate::client::Json;
 
 /// Whether `--json` was given.
 static JSON: AtomicBool = AtomicBool::new(false);
@@ -40,7 +37,7 @@ pub(crate) fn claim() {
     CLAIMED.store(true, Ordering::Relaxed);
 }
 
-pub(super) fn is_claimed() -> bool {
+pub(crate) fn is_claimed() -> bool {
     CLAIMED.load(Ordering::Relaxed)
 }
 
@@ -93,15 +90,10 @@ pub(crate) fn verified(success: &str, problems: &[String]) -> Result<()> {
     bail!(problems.join("\n"))
 }
 
-/// Prints a node's response: unchanged with `--json`, and otherwise formatted by `text`.
-pub(crate) fn response<T: DeserializeOwned>(
-    json: Json<T>,
-    text: impl FnOnce(T) -> String,
-) -> Result<()> {
-    match is_json() {
-        true => show(&pretty(&json.value)),
-        false => show(&in_own_stream(&text(json.parse()?))),
-    }
+/// Prints a note to standard error.
+pub(crate) fn note(text: &str) {
+    // Ignore a closed standard error.
+    let _ = writeln!(std::io::stderr(), "{text}");
 }
 
 /// Prints text that precedes the result. With `--json` it goes to standard error.

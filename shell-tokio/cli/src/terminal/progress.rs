@@ -87,6 +87,6 @@ pub(crate) fn report(line: &str) {
     if stderr().is_terminal() {
         show(line)
     } else {
-        crate::client::note(line)
+        super::output::note(line)
     }
 }

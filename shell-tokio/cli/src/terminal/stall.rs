@@ -4,8 +4,8 @@ use anyhow::Result;
 use clap::Args;
 use serde_json::json;
 
+use super::output::note;
 use super::output::{done, in_own_stream};
-use crate::client::note;
 
 #[derive(Debug, Default, Args)]
 pub(crate) struct StallArgs {

@@ -26,7 +26,7 @@ use kingbus_sql_client::Options;
 
 use super::server_args::ChannelArgs;
 use super::{target, writes};
-use crate::binlog::archive::block_on;
+use crate::archive::block_on;
 use crate::client::node_args::NodeArgs;
 use crate::client::{Client, note};
 use crate::servers::connections::{Connection, Connections};

@@ -31,7 +31,7 @@ use self::job::{Access, Job, clock_time, transactions};
 use self::point::PointArgs;
 use self::server_args::{ChannelArgs, ServerArgs};
 pub(crate) use self::steps::RestorePointArgs;
-use crate::backup::location::{ArchiveArgs, list_backups};
+use crate::archive::location::{ArchiveArgs, list_backups};
 use crate::client::node_args::NodeArgs;
 use crate::client::{Client, note};
 use crate::status::fetch_status;

@@ -20,9 +20,9 @@ use crate::client::Client;
 use crate::client::node_args::NodeArgs;
 use crate::option_files::{prompt, secret};
 use crate::servers::connections::Connections;
+use crate::servers::replica_sql::check_replication_password;
 use crate::servers::server_at;
-use crate::source::replica_sql::check_replication_password;
-use crate::source::tls_args::TlsArgs;
+use crate::servers::tls_args::TlsArgs;
 
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Server to restore")]

@@ -14,7 +14,7 @@ use serde_json::json;
 use super::target;
 use crate::binlog::find::parse_position;
 use crate::client::node_args::NodeArgs;
-use crate::source::replica_sql::DialectArgs;
+use crate::servers::replica_sql::DialectArgs;
 use crate::status::fetch_status;
 use crate::terminal::output::done;
 

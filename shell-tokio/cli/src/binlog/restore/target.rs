@@ -11,7 +11,7 @@ use kingbus_restore::Target;
 use kingbus_source::Release;
 
 use crate::binlog::find::{locate, position_text};
-use crate::binlog::remote_files::RemoteFile;
+use crate::client::remote_files::RemoteFile;
 use crate::client::{Client, ClientError};
 use crate::status::fetch_status;
 

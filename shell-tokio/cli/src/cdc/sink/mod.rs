@@ -19,14 +19,14 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use self::settings::{SettingsArgs, setting_name};
-pub(crate) use self::text::describe;
 use self::text::{consequences, details, list, missing_sweep};
 use self::verify::VerifyArgs;
 use crate::client::node_args::NodeArgs;
+use crate::client::response;
 use crate::client::{Json, is_unset, note};
 use crate::cluster::doctor;
 use crate::terminal::confirm::ConfirmArgs;
-use crate::terminal::output::{done, message, response};
+use crate::terminal::output::{done, message};
 
 const CHECKS_SHOWN_MAX: usize = 10;
 

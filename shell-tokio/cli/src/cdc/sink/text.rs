@@ -8,26 +8,10 @@ use kingbus_base::text::printable;
 use kingbus_platform::config::units::span;
 use serde_json::{Value, json};
 
+use crate::status::cdc::{sink, summarize};
 use crate::status::text::table;
 
 const TABLES_SHOWN_MAX: usize = 50;
-
-/// Describes a sink in one line.
-pub(crate) fn describe(sink: &SinkStatus) -> String {
-    let node = sink
-        .node
-        .map(|id| format!(" on node {id}"))
-        .unwrap_or_default();
-    format!(
-        "{} to {}: {}{node}, lag {}, {} records/s, tables {}",
-        sink.name,
-        sink.destination,
-        sink.state,
-        span(sink.report.lag_ms / 1_000),
-        sink.report.records_per_s,
-        summarize(&sink.tables, sink.tracks_tables)
-    )
-}
 
 pub(super) fn list(all: Vec<SinkStatus>) -> String {
     let rows = all.into_iter().map(
@@ -104,7 +88,7 @@ pub(super) fn details(
         };
         fields.as_object().into_iter().flatten().map(line).collect()
     };
-    let mut text = format!("{}\n{}", describe(&status), lines(state));
+    let mut text = format!("{}\n{}", sink(&status), lines(state));
     text += &table_states(tables);
     if status
         .tables
@@ -179,18 +163,6 @@ pub(super) fn dropped_rules(old: &SinkSettings, changed: &SinkSettings) -> Vec<S
         })
     });
     warnings.collect()
-}
-
-/// Summarizes the tables that are not live.
-fn summarize(tables: &[SinkTable], is_tracked: bool) -> &'static str {
-    let has = |state| tables.iter().any(|table| table.state == state);
-    match (has(TableState::Stale), has(TableState::Reading)) {
-        (false, false) if !is_tracked => "not tracked",
-        (false, false) => "live",
-        (false, true) => "reading",
-        (true, false) => "stale",
-        (true, true) => "stale, reading",
-    }
 }
 
 fn table_states(mut tables: Vec<SinkTable>) -> String {

@@ -32,7 +32,7 @@ use self::state_file::StateFile;
 use crate::client::node_args::NodeArgs;
 use crate::client::{Client, note};
 use crate::option_files::{prompt, secret};
-use crate::source::tls_args::TlsArgs;
+use crate::servers::tls_args::TlsArgs;
 use crate::terminal::confirm::ConfirmArgs;
 use crate::terminal::progress;
 

@@ -14,7 +14,7 @@ use kingbus_platform::config::{self, Config};
 use kingbus_schema::History;
 use kingbus_source::number;
 
-use crate::binlog::archive::{EMPTY, listed, open};
+use crate::archive::{EMPTY, listed, open};
 use crate::client::note;
 
 /// Read size.

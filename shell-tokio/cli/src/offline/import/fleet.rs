@@ -20,10 +20,10 @@ use serde_json::json;
 use super::files::Files;
 use super::offline::{OfflineNode, has_source};
 use super::{ImportArgs, import};
-use crate::binlog::archived_streams::{self, ArchivedStream, bucket_of};
+use crate::archive::settings::recovery_advice;
+use crate::archive::streams::{self, ArchivedStream, bucket_of};
 use crate::client::note;
 use crate::offline::stopped_node::{StoppedNode, config_of};
-use crate::settings::archived::recovery_advice;
 use crate::terminal::output::{detail, done};
 
 impl ImportArgs {
@@ -90,14 +90,14 @@ impl ImportArgs {
             Ok(archives) => Ok(archives),
             Err(ChoiceError::Unknown(id)) => bail!(
                 "--choose {id} is not one of these directories:\n{}",
-                archived_streams::describe(&found).trim_end()
+                streams::describe(&found).trim_end()
             ),
             Err(ChoiceError::Ambiguous(ids)) => {
                 found.retain(|stream| stream.id.as_ref().is_some_and(|id| ids.contains(id)));
                 bail!(
                     "The archive has several streams of the same name:\n{}Nothing was imported. Add \
                      --choose DIRECTORY for each name.",
-                    archived_streams::describe(&found)
+                    streams::describe(&found)
                 )
             }
         }

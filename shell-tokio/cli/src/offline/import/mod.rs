@@ -21,10 +21,10 @@ use serde_json::json;
 
 use self::files::{File, Files};
 use self::offline::OfflineNode;
-use crate::binlog::archive::{block_on, open};
-use crate::binlog::archived_streams::{self, archive_id};
-use crate::offline::stopped_node::StreamArg;
-use crate::settings::archived::recovery_advice;
+use crate::archive::settings::recovery_advice;
+use crate::archive::streams::{self, archive_id};
+use crate::archive::{block_on, open};
+use crate::client::node_args::StreamArg;
 use crate::terminal::output::done;
 use crate::terminal::progress::Progress;
 
@@ -83,7 +83,7 @@ impl ImportArgs {
                     .import_one(&of_node, &Files::end_of_archive(&root).await?)
                     .await;
             }
-            let found = archived_streams::find(&root, name).await?;
+            let found = streams::find(&root, name).await?;
             self.restore_streams(&of_node, &root, found).await
         })
     }

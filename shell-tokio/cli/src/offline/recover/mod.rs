@@ -22,8 +22,9 @@ use kingbus_store::node::identity::Identity;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use crate::binlog::archive::block_on;
-use crate::offline::stopped_node::{StoppedNode, StreamArg};
+use crate::archive::block_on;
+use crate::client::node_args::StreamArg;
+use crate::offline::stopped_node::StoppedNode;
 use crate::status::text::table;
 use crate::terminal::confirm::ConfirmArgs;
 use crate::terminal::output::{detail, done};

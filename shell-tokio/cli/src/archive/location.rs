@@ -11,7 +11,7 @@ use kingbus_archive_storage::{Bucket, Manifests};
 use kingbus_host::ArchiveId;
 use kingbus_platform::config::{self, user_input};
 
-use crate::binlog::archive::{block_on, open};
+use super::{block_on, open};
 use crate::client::Client;
 use crate::client::node_args::NodeArgs;
 
@@ -73,7 +73,7 @@ pub(crate) fn list_backups(bucket: &Bucket) -> Result<Backups> {
 }
 
 /// Makes the node list the storage again, and returns what it has found.
-pub(super) fn refreshed_status(client: &Client) -> Result<ArchiveStatus> {
+pub(crate) fn refreshed_status(client: &Client) -> Result<ArchiveStatus> {
     client.call(&endpoints::ARCHIVED_FILES)?;
     Ok(client.get(&endpoints::ARCHIVE)?)
 }

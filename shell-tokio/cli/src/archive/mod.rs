@@ -1,6 +1,12 @@
 //! Implements `kingbus archive`. It reads the archive directly, so it works when all nodes are
 //! down.
 
+pub(crate) mod file_order;
+pub(crate) mod location;
+pub(crate) mod output_file;
+pub(crate) mod settings;
+pub(crate) mod streams;
+
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -13,11 +19,11 @@ use kingbus_platform::config::{self, user_input};
 use kingbus_store::disk::copies;
 use serde_json::json;
 
-use super::archived_streams::{self, bucket_of};
-use super::output_file::{NewFile, sha256};
+use self::output_file::{NewFile, sha256};
+use self::settings::ArchivedArgs;
+use self::streams::bucket_of;
+use crate::client::node_args::StreamArg;
 use crate::client::{local_node, note};
-use crate::offline::stopped_node::StreamArg;
-use crate::settings::archived::ArchivedArgs;
 use crate::status::text::table;
 use crate::terminal::output::{is_json, json_only, pretty, say, verified};
 use crate::terminal::progress::Progress;
@@ -88,7 +94,7 @@ impl LocationArgs {
         if let Some(id) = self.registered(name) {
             return bucket_of(&root, Some(&id));
         }
-        match &archived_streams::find(&root, Some(name)).await?[..] {
+        match &streams::find(&root, Some(name)).await?[..] {
             [] => {
                 bail!("There is no stream '{name}' in the archive. See `kingbus archive streams`.")
             }
@@ -96,7 +102,7 @@ impl LocationArgs {
             several => bail!(
                 "The archive has several streams of this name:\n{}Omit --stream, and give a --url that ends \
                  in /streams/DIRECTORY.",
-                archived_streams::describe(several)
+                streams::describe(several)
             ),
         }
     }
@@ -194,13 +200,11 @@ impl ArchiveCommand {
                     output_dir,
                 } => get(&location.open().await?, &files, &output_dir).await,
                 ArchiveCommand::Settings(settings) => settings.run().await,
-                ArchiveCommand::Streams { location } => {
-                    archived_streams::list(&location.root()?).await
-                }
+                ArchiveCommand::Streams { location } => streams::list(&location.root()?).await,
                 ArchiveCommand::Verify {
                     location,
                     all_streams: true,
-                } => archived_streams::verify_all(&location.root()?).await,
+                } => streams::verify_all(&location.root()?).await,
                 ArchiveCommand::Verify { location, .. } => {
                     match verify(&location.open().await?, None, None).await? {
                         (0, problems) if problems.is_empty() => {
@@ -274,10 +278,10 @@ async fn get(bucket: &Bucket, names: &[String], to: &Path) -> Result<()> {
         }
         progress.say(&format!("{}: {} bytes", file.name, new.finish()?))?;
         if !file.whole {
-            super::file_order::warn_of_offsets(&file.name);
+            file_order::warn_of_offsets(&file.name);
         }
     }
-    super::file_order::explain(to)?;
+    file_order::explain(to)?;
     // mysqlbinlog silently skips over a gap.
     match names.is_empty() && !problems.is_empty() {
         true => bail!(problems.join("\n")),

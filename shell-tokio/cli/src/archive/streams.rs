@@ -6,7 +6,7 @@ use kingbus_archive_storage::Bucket;
 use kingbus_host::ArchiveId;
 use serde_json::{Value, json};
 
-use super::archive::{listed, verify};
+use super::{listed, verify};
 use crate::status::text::table;
 use crate::terminal::output::{detail, is_json, pretty, say, verified};
 
@@ -110,7 +110,7 @@ pub(super) async fn verify_all(root: &Bucket) -> Result<()> {
         problems.extend(found.iter().map(|text| format!("{label}: {text}")));
     }
     if counts.is_empty() && problems.is_empty() {
-        anyhow::bail!(super::archive::EMPTY);
+        anyhow::bail!(super::EMPTY);
     }
     let files: usize = counts.iter().sum();
     let text = format!(

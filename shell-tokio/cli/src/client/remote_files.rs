@@ -10,7 +10,7 @@ use kingbus_admin_api::endpoints;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_source::number;
 
-use crate::client::Client;
+use super::Client;
 
 /// One copy of a binlog file, on the node or in the archive.
 pub(crate) struct RemoteFile {

@@ -6,10 +6,13 @@ use kingbus_api::streams::DEFAULT;
 use kingbus_archive_storage::{Bucket, Manifests};
 use kingbus_host::{ArchiveId, ChoiceError};
 use kingbus_platform::os::{self, timestamp};
+use kingbus_settings::HEADER;
+use serde_json::Value;
 
-use crate::binlog::archive::LocationArgs;
-use crate::binlog::archived_streams::{archive_id, bucket_of};
+use super::LocationArgs;
+use super::streams::{archive_id, bucket_of};
 use crate::client::note;
+use crate::terminal::output::{is_json, pretty, say};
 
 #[derive(Debug, Args)]
 pub(crate) struct ArchivedArgs {
@@ -55,7 +58,7 @@ impl ArchivedArgs {
             "The archive has no settings. They are archived from cluster version 6 on, for each stream that \
              has a source."
         );
-        super::print(texts)
+        print(texts)
     }
 
     fn choose_among(&self, found: &[ArchiveId]) -> Result<Vec<ArchiveId>> {
@@ -88,4 +91,14 @@ async fn read(bucket: &Bucket, as_of_us: u64) -> Result<Option<String>> {
         return Ok(None);
     };
     Ok(Some(bucket.read_settings(name).await?))
+}
+
+/// Prints the parts of several streams as one file.
+pub(crate) fn print(streams: impl IntoIterator<Item = String>) -> Result<()> {
+    let text = HEADER.to_owned() + &String::from_iter(streams);
+    if !is_json() {
+        return say(&text);
+    }
+    let value: Value = toml::from_str(&text).context("the settings are not valid TOML")?;
+    say(&pretty(&value))
 }

@@ -5,8 +5,8 @@ use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_base::invalid::InvalidValue;
 use serde_json::json;
 
-use super::output::{self, Incomplete};
-use crate::client::{ClientError, note};
+use super::{ClientError, note};
+use crate::terminal::output::{self, Incomplete};
 
 /// Prints the error, and returns the usual exit code for it.
 pub(crate) fn report(error: &Error) -> u8 {
