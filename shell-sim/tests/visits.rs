@@ -1,6 +1,6 @@
 //! Plays single visits of the reconciler against the model of MySQL, in orders that seeds rarely reach.
 
-use kingbus_failover::mysql::{
+use kingbus_mysql::{
     Action, Change, ChangeError, Conversation, Details, Next, Observation, StoreAccount, Visit,
     VisitResult,
 };

@@ -2,10 +2,10 @@
 //! are run again after a switchover.
 
 use kingbus_log::state::failover_state::Server;
+use kingbus_mysql::Observation;
 use serde::{Deserialize, Serialize};
 
 use crate::integrity::Mismatch;
-use crate::mysql::Observation;
 use crate::topology::Topology;
 use crate::view::Stream;
 

@@ -4,10 +4,10 @@ use kingbus_api::alert::Kind;
 use kingbus_api::failover::Fence;
 use kingbus_log::state::failover_state::Server;
 use kingbus_log::state::intents::Operation;
+use kingbus_mysql::{Observation, Privilege, Session};
 
 use crate::checks::{self, gtids};
 use crate::choice::Verdict;
-use crate::mysql::{Observation, Privilege, Session};
 use crate::readiness;
 use crate::reconciler::Reconciler;
 use crate::servers::{Reach, Watch};

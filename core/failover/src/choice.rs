@@ -9,11 +9,11 @@ use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::Tick;
 use kingbus_log::state::failover_state::Server;
 use kingbus_log::state::intents::{Cause, ChannelGoal, Operation, Phase, Stage};
+use kingbus_mysql::Privilege;
 use serde::Serialize;
 
 use crate::checks::{self, Checks, series};
 use crate::liveness::Liveness;
-use crate::mysql::Privilege;
 use crate::precautions;
 use crate::reconciler::Switchover;
 use crate::topology::Topology;

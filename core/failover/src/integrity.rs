@@ -7,10 +7,10 @@
 use kingbus_binlog::gtid::Gtid;
 use kingbus_log::state::failover_state::Server;
 use kingbus_log::state::safeguards::Quarantine;
+use kingbus_mysql::{Observation, Unobserved};
 use serde::Serialize;
 
 use crate::checks::can_refetch_own;
-use crate::mysql::{Observation, Unobserved};
 use crate::servers::Watch;
 use crate::topology::Topology;
 use crate::view::Stream;

@@ -21,7 +21,6 @@ mod integrity;
 mod lag;
 mod liveness;
 mod loss;
-pub mod mysql;
 mod plan;
 mod precautions;
 mod readiness;

@@ -3,10 +3,10 @@
 use kingbus_api::failover::Fence;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::failover_state::Server;
+use kingbus_mysql::{Channel, Observation, REPLICA_ENABLED};
 
 use crate::checks::gtids;
 use crate::choice::Chooser;
-use crate::mysql::{Channel, Observation, REPLICA_ENABLED};
 
 const OR_FORCE: &str = "or accept the loss with `kingbus switchover --force`.";
 

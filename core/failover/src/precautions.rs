@@ -3,10 +3,10 @@
 
 use kingbus_api::failover::CheckCode;
 use kingbus_log::state::failover_state::Server;
+use kingbus_mysql::{Observation, Subject};
 use kingbus_protocol::encryption::SslMode;
 
 use crate::checks::Checks;
-use crate::mysql::{Observation, Subject};
 use crate::topology::Topology;
 
 /// A write of this age would hold up the fence, or be rolled back by it.

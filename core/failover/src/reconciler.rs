@@ -11,13 +11,13 @@ use kingbus_log::state::catalog::SourceDefinition;
 use kingbus_log::state::failover_state::{CANDIDATES_MAX, Server, Targets};
 use kingbus_log::state::intents::{Cause, Intents};
 use kingbus_log::state::safeguards::SafeguardChange;
+use kingbus_mysql::{Observation, VisitResult};
 use serde::{Deserialize, Serialize};
 
 use crate::admission::Role;
 use crate::choice::{Chooser, Setbacks};
 use crate::hooks::{HOOK_TIMEOUT_MS, HookRuns};
 use crate::liveness::Liveness;
-use crate::mysql::{Observation, VisitResult};
 use crate::plan::{Planner, Progress, too_late_to_cancel};
 use crate::servers::{Reach, Servers};
 use crate::task::{Task, TaskResult};

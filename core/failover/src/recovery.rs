@@ -4,9 +4,9 @@
 use kingbus_log::state::failover_state::Server;
 use kingbus_log::state::intents::Persisted;
 use kingbus_log::state::safeguards::Quarantine;
+use kingbus_mysql::Observation;
 
 use crate::checks::gtids;
-use crate::mysql::Observation;
 use crate::servers::Watch;
 use crate::topology::Topology;
 

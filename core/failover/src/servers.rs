@@ -7,12 +7,12 @@ use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::Tick;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::failover_state::{CANDIDATES_MAX, Server};
+use kingbus_mysql::{
+    Action, ChangeError, LOCK_WAIT_TIMEOUT, Lock, Observation, Subject, Unobserved, VisitResult,
+};
 use serde::Serialize;
 
 use crate::integrity::{Account, Mismatch};
-use crate::mysql::{
-    Action, ChangeError, LOCK_WAIT_TIMEOUT, Lock, Observation, Subject, Unobserved, VisitResult,
-};
 use crate::tables::{Comparison, Listing};
 
 /// Maximum number of watched servers: the source, the candidates and the former sources.

@@ -10,9 +10,9 @@ use std::sync::Arc;
 use kingbus_base::types::Tick;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::failover_state::Server;
+use kingbus_mysql::{ObjectName, Observation, Privilege, printable};
 use serde::Serialize;
 
-use crate::mysql::{ObjectName, Observation, Privilege, printable};
 use crate::topology::Topology;
 use crate::view::View;
 

@@ -3,11 +3,11 @@
 use kingbus_binlog::Flavor;
 use kingbus_log::state::catalog::SourceDefinition;
 use kingbus_log::state::failover_state::Targets;
+use kingbus_mysql::{Visit, VisitResult};
 use kingbus_source::Failure;
 use serde::{Deserialize, Serialize};
 
 use crate::hooks::Hook;
-use crate::mysql::{Visit, VisitResult};
 
 /// A permit that takes longer than this is denied, since the node has probably lost its quorum.
 pub const PERMIT_TIMEOUT_MS: u64 = 2_000;
@@ -15,7 +15,7 @@ pub const PERMIT_TIMEOUT_MS: u64 = 2_000;
 /// One piece of work. A task that changes anything must ask for a permit immediately before it does.
 #[derive(Clone, Debug, Serialize)]
 pub enum Task {
-    /// Connect to a server and run a [`Conversation`](crate::mysql::Conversation).
+    /// Connect to a server and run a [`Conversation`](kingbus_mysql::Conversation).
     Visit(Box<SourceDefinition>, Visit),
     /// Log in with these settings and request a dump, as a replica of its own.
     Test(Box<SourceDefinition>),

@@ -7,9 +7,9 @@ use kingbus_base::injected::{Bug, injected};
 use kingbus_binlog::gtid::{Gtid, GtidSet, Uuid};
 use kingbus_log::state::failover_state::Server;
 use kingbus_log::state::intents::{SemiSyncSettings, Stage};
+use kingbus_mysql::{Channel, Observation};
 
 use crate::integrity::Mismatch;
-use crate::mysql::{Channel, Observation};
 use crate::servers::{Servers, Watch};
 use crate::view::{Replica, View};
 

@@ -7,11 +7,11 @@ use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_binlog::Flavor;
 use kingbus_log::state::catalog::SourceDefinition;
 use kingbus_log::state::failover_state::Server;
+use kingbus_mysql::{Details, Visit};
 use kingbus_source::Failure;
 use serde::Serialize;
 
 use crate::admission::Role;
-use crate::mysql::{Details, Visit};
 use crate::reconciler::Output;
 use crate::task::Task;
 

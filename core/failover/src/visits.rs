@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use kingbus_log::state::failover_state::Server;
+use kingbus_mysql::{Observation, VisitResult};
 
 use crate::integrity::Mismatch;
-use crate::mysql::{Observation, VisitResult};
 use crate::reconciler::{Output, Reconciler};
 use crate::servers::{Reach, Watch};
 use crate::tables::Listing;

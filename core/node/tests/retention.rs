@@ -7,7 +7,6 @@ use kingbus_base::sealed::Sealed;
 use kingbus_base::types::{Index, NodeId, SegmentId, Span, Term};
 use kingbus_binlog::event::{Header, kind};
 use kingbus_binlog::gtid::{GtidSet, Tsid, Uuid};
-use kingbus_failover::mysql::FIXED_CLOCK_S;
 use kingbus_log::Recovered;
 use kingbus_log::members::{Member, Members};
 use kingbus_log::state::applied::Applied;
@@ -16,6 +15,7 @@ use kingbus_log::state::consumers::{Consumer, ConsumerChange};
 use kingbus_log::state::index::{BinlogFile, Checkpoint};
 use kingbus_log::state::schemas::{NO_HISTORY, NewSchemas};
 use kingbus_log::state::streams::Placement;
+use kingbus_mysql::FIXED_CLOCK_S;
 use kingbus_node::io::{AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Input};
 use kingbus_node::{Config, Node};
 

@@ -3,12 +3,12 @@
 use kingbus_api::facts::SourceFacts;
 use kingbus_base::types::{Epoch, TICK_MS};
 use kingbus_binlog::gtid::{Gtid, GtidSet, Tsid, Uuid};
-use kingbus_failover::mysql::{Observation, VisitResult};
 use kingbus_failover::{Request, Switchover, Task, TaskResult};
 use kingbus_fixtures::binlog::{Binlog, UUID};
 use kingbus_log::chunk::{ChunkBuilder, Part, Transaction};
 use kingbus_log::state::catalog::Start;
 use kingbus_log::state::failover_state::{Candidate, FailoverChange};
+use kingbus_mysql::{Observation, VisitResult};
 use kingbus_node::config::{
     AHEAD_BYTES_MAX, PENDING_MAX, PURGED_GTIDS_GRACE_MS, STEADY_MS, UNAPPLIED_ENTRIES_MAX,
 };

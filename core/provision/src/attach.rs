@@ -1,7 +1,7 @@
 //! Plans moving a replica behind the cluster.
 
-use kingbus_failover::mysql::{Privilege, printable};
 use kingbus_log::state::failover_state::Server;
+use kingbus_mysql::{Privilege, printable};
 
 use crate::channel::{Ca, ChannelSettings, Redirect};
 use crate::error::{Error, Problem};

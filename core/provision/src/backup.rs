@@ -2,8 +2,8 @@
 
 use kingbus_api::failover::CheckCode;
 use kingbus_binlog::gtid::GtidSet;
-use kingbus_failover::mysql::Observation;
 use kingbus_log::state::failover_state::Server;
+use kingbus_mysql::Observation;
 use kingbus_source::Release;
 
 use crate::error::{Error, Problem};

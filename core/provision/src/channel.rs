@@ -1,8 +1,8 @@
 //! Plans pointing a server's replication channel at the nodes or at the source.
 
 use kingbus_base::sql::string_without_escapes as quoted;
-use kingbus_failover::mysql::{Action, Channel, Observation, StoreAccount, Threads};
 use kingbus_log::state::failover_state::Server;
+use kingbus_mysql::{Action, Channel, Observation, StoreAccount, Threads};
 
 use crate::error::Error;
 use crate::plan::{Plan, Statement, statements_of};

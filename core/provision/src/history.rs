@@ -1,7 +1,7 @@
 //! Tells the stream's transactions from errant ones.
 
 use kingbus_binlog::gtid::{GtidSet, Uuid};
-use kingbus_failover::mysql::Observation;
+use kingbus_mysql::Observation;
 
 use crate::world::Cluster;
 

@@ -1,8 +1,8 @@
 //! Observes a server together with the source and the cluster.
 
 use kingbus_binlog::gtid::GtidSet;
-use kingbus_failover::mysql::{Channel, Observation, printable};
 use kingbus_log::state::failover_state::Server;
+use kingbus_mysql::{Channel, Observation, printable};
 
 use crate::error::{Error, Problem};
 use crate::history::History;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use kingbus_failover::mysql::{Action, Dialect, StoreAccount};
 use kingbus_log::state::failover_state::Server;
+use kingbus_mysql::{Action, Dialect, StoreAccount};
 
 use crate::error::{Error, Problem};
 use crate::rebuild::clone;

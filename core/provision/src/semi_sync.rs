@@ -1,8 +1,8 @@
 //! Plans whether the source's commits wait for kingbus.
 
-use kingbus_failover::mysql::{Action, FOREVER_MS, Observation, Privilege};
 use kingbus_log::state::failover_state::Server;
 use kingbus_log::state::intents::SemiSyncSettings;
+use kingbus_mysql::{Action, FOREVER_MS, Observation, Privilege};
 
 use crate::error::{Error, Problem};
 use crate::inspection::steady_cluster;

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use kingbus_failover::mysql::{
+use kingbus_log::state::failover_state::Server;
+use kingbus_mysql::{
     Details, OBJECTS, ObjectName, Observation, Question, object_name, printable, without_literals,
 };
-use kingbus_log::state::failover_state::Server;
 use kingbus_source::Reply;
 
 use crate::error::{Error, Problem};

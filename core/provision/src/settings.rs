@@ -1,8 +1,8 @@
 //! Plans the settings and plugins that several procedures give a server.
 
-use kingbus_failover::mysql::{Action, Observation};
 use kingbus_log::state::failover_state::Server;
 use kingbus_log::state::intents::Persisted;
+use kingbus_mysql::{Action, Observation};
 
 use crate::plan::{Plan, statements_of};
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use kingbus_binlog::gtid::{GtidSet, Uuid};
-use kingbus_failover::mysql::{ObjectName, printable};
 use kingbus_log::state::failover_state::Server;
+use kingbus_mysql::{ObjectName, printable};
 
 use crate::error::{Error, Problem};
 use crate::inspection::Inspection;

@@ -1,7 +1,7 @@
 //! Finds what would make a restore fail, hang, or end with wrong data without an error.
 
 use kingbus_binlog::gtid::GtidSet;
-use kingbus_failover::mysql::{Observation, Privilege, printable};
+use kingbus_mysql::{Observation, Privilege, printable};
 
 use crate::error::RestoreError;
 use crate::server::{Server, is_of_restore, name_in};

@@ -1,7 +1,7 @@
 //! Defines the errors of a point-in-time recovery.
 
 use kingbus_binlog::Flavor;
-use kingbus_failover::mysql::QuestionError;
+use kingbus_mysql::QuestionError;
 
 /// Why a restore cannot start, or has failed.
 #[derive(Debug, thiserror::Error)]

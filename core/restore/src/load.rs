@@ -3,7 +3,7 @@
 //! The GTIDs are set last, so that no later restore accepts a server whose load was interrupted.
 
 use kingbus_binlog::gtid::GtidSet;
-use kingbus_failover::mysql::printable;
+use kingbus_mysql::printable;
 use kingbus_source::Release;
 
 use crate::checks::{channel_blockers, identity_blocker, refuse, server_blockers};

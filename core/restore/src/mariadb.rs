@@ -4,7 +4,7 @@
 //! had on the source.
 
 use kingbus_binlog::gtid::{Gtid, GtidSet};
-use kingbus_failover::mysql::Observation;
+use kingbus_mysql::Observation;
 
 use crate::Target;
 use crate::checks::shown;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use kingbus_api::dump::split_until;
 use kingbus_binlog::gtid::GtidSet;
-use kingbus_failover::mysql::{Action, Privilege, StoreAccount, Threads};
+use kingbus_mysql::{Action, Privilege, StoreAccount, Threads};
 
 use crate::Target;
 use crate::checks::{blockers, channel_blockers, local_gtids, refuse, shown};

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use kingbus_api::dump::split_until;
 use kingbus_binlog::Flavor;
 use kingbus_binlog::gtid::GtidSet;
-use kingbus_failover::mysql::{
+use kingbus_mysql::{
     Action, Channel, Details, Observation, Question, StoreAccount, printable, without_literals,
 };
 use kingbus_source::{Release, Reply};

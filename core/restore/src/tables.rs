@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kingbus_api::schema::KnownTable;
-use kingbus_failover::mysql::{Privilege, printable};
+use kingbus_mysql::{Privilege, printable};
 use kingbus_schema::{
     Ddl, DdlKind, Name, Statement, fold_case, is_system_database, service_tables,
 };

@@ -1,7 +1,7 @@
 //! Follows the replication of a restore: measures its progress, and decides when it has failed.
 
 use kingbus_binlog::gtid::GtidSet;
-use kingbus_failover::mysql::Channel;
+use kingbus_mysql::Channel;
 
 /// How long the server may fail to reach the node, which may be restarting or electing a leader.
 const DISCONNECTED_MS_MAX: u64 = 60_000;

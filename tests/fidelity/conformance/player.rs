@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use kingbus_binlog::gtid::{Gtid, Tsid};
-use kingbus_failover::mysql::{
-    Action, Change, ChangeError, Conversation, Details, FOREVER_MS, Next, Observation,
-    StoreAccount, Visit,
-};
 use kingbus_harness::mysqld::Version;
 use kingbus_harness::wait;
 use kingbus_log::state::intents::SemiSyncSettings;
+use kingbus_mysql::{
+    Action, Change, ChangeError, Conversation, Details, FOREVER_MS, Next, Observation,
+    StoreAccount, Visit,
+};
 use kingbus_source::Reply;
 
 use super::sequence::{ADMINISTRATOR, Role, Step, WRITE, account};

@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use kingbus_binlog::gtid::Uuid;
-use kingbus_failover::mysql::StoreAccount;
 use kingbus_harness::mysqld::{SEMI_SYNC, Server, Version};
 use kingbus_harness::scratch::Scratch;
 use kingbus_harness::wait::{self, seconds};
+use kingbus_mysql::StoreAccount;
 use kingbus_protocol::auth::Password;
 use kingbus_protocol::encryption::{PublicKey, SslMode};
 use kingbus_sim::models::server::privilege_names;

@@ -1,8 +1,8 @@
 //! Compares what the reconciler sees of a server into which a dump is being loaded.
 
-use kingbus_failover::mysql::Action;
 use kingbus_harness::mysqld::Version;
 use kingbus_harness::wait;
+use kingbus_mysql::Action;
 
 use super::player::{Player, Subject};
 use super::players;

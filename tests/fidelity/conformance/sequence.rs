@@ -1,8 +1,8 @@
 //! Generates sequences: fixed episodes in a random order, with random steps between and within them.
 
-use kingbus_failover::mysql::{Action, Threads};
 use kingbus_harness::mysqld::Version;
 use kingbus_log::state::intents::{Persisted, SemiSyncSettings};
+use kingbus_mysql::{Action, Threads};
 use kingbus_sim::rng::Rng;
 
 /// The seed whose episodes are not interrupted, so that each reaches its purpose.

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kingbus_failover::mysql::{Channel, Observation};
 use kingbus_harness::mysqld::Version;
+use kingbus_mysql::{Channel, Observation};
 
 /// Values by name.
 pub(crate) type View = BTreeMap<String, String>;

@@ -2,9 +2,9 @@
 
 use kingbus_api::failover::CheckCode;
 use kingbus_base::injected::{Bug, injected};
+use kingbus_mysql::{Channel, Observation};
 
 use super::Checker;
-use crate::mysql::{Channel, Observation};
 use crate::topology::Topology;
 
 impl Checker<'_> {

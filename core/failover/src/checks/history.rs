@@ -3,11 +3,11 @@
 use kingbus_api::failover::{Check, CheckCode};
 use kingbus_base::injected::{Bug, injected};
 use kingbus_log::state::failover_state::Server;
+use kingbus_mysql::printable;
 
 use super::mariadb::can_refetch_own;
 use super::{Checker, gtids};
 use crate::integrity::Mismatch;
-use crate::mysql::printable;
 use crate::topology::Topology;
 
 const SALVAGE: &str = "It may have the only copy of some transactions. `kingbus replicas rebuild` saves them \

@@ -2,9 +2,9 @@
 
 use kingbus_api::failover::CheckCode;
 use kingbus_binlog::gtid::GtidSet;
+use kingbus_mysql::{Observation, Privilege, REPLICA_ENABLED, Subject};
 
 use super::{Checker, gtids};
-use crate::mysql::{Observation, Privilege, REPLICA_ENABLED, Subject};
 
 /// The filters that a connection gets when it is created.
 const DEFAULT_FILTERS: [&str; 7] = [

@@ -9,12 +9,12 @@ use kingbus_api::failover::{Check, CheckCode};
 use kingbus_binlog::Flavor;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::failover_state::Server;
+use kingbus_mysql::{ENABLED, Lock, Observation, Privilege, printable};
 
 pub(crate) use self::channels::obstacle_to_connect;
 pub(crate) use self::history::mismatch_blocker;
 pub(crate) use self::mariadb::{can_refetch_own, unfenced_events};
 use crate::integrity::Mismatch;
-use crate::mysql::{ENABLED, Lock, Observation, Privilege, printable};
 use crate::topology::Topology;
 
 /// The privileges without which a server cannot be checked and replicated from.

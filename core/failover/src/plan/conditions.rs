@@ -5,9 +5,9 @@ use kingbus_base::types::Tick;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::failover_state::Server;
 use kingbus_log::state::intents::Operation;
+use kingbus_mysql::{Observation, Privilege};
 use serde::Serialize;
 
-use crate::mysql::{Observation, Privilege};
 use crate::servers::Reach;
 use crate::topology::Topology;
 use crate::view::View;

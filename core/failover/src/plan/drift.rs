@@ -4,12 +4,12 @@ use kingbus_api::failover::{CheckCode, Fence};
 use kingbus_base::injected::{Bug, injected};
 use kingbus_log::state::failover_state::Server;
 use kingbus_log::state::intents::{ChannelGoal, Demoted, Promotion, SourceRecord, Stage};
+use kingbus_mysql::{Action, Observation};
 use tracing::debug;
 
 use super::Planner;
 use super::fence::{has_xa, needs_eviction};
 use crate::checks;
-use crate::mysql::{Action, Observation};
 use crate::view::Stream;
 
 impl Planner<'_> {

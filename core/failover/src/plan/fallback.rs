@@ -4,10 +4,10 @@ use kingbus_api::failover::CheckCode;
 use kingbus_base::injected::{Bug, injected};
 use kingbus_log::state::failover_state::Server;
 use kingbus_log::state::intents::{Cause, Operation, Promotion, Stage};
+use kingbus_mysql::{Lock, Observation};
 
 use super::Planner;
 use crate::checks;
-use crate::mysql::{Lock, Observation};
 
 impl Planner<'_> {
     /// Replaces a new source that has failed by the old one or by another candidate.

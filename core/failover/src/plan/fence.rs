@@ -5,11 +5,11 @@ use std::sync::Arc;
 use kingbus_api::failover::Fence;
 use kingbus_log::state::failover_state::Server;
 use kingbus_log::state::intents::{Demoted, Persisted, Promotion, Stage};
+use kingbus_mysql::{Action, Observation, SESSIONS_MAX};
 
 use super::Planner;
 use super::conditions::{WriteRisk, write_risk};
 use crate::hooks::{Hook, HookEvent};
-use crate::mysql::{Action, Observation, SESSIONS_MAX};
 
 impl Planner<'_> {
     /// Makes a server read-only, and returns whether it is.

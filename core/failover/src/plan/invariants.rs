@@ -4,10 +4,10 @@ use kingbus_api::failover::Fence;
 use kingbus_base::injected::{Bug, injected};
 use kingbus_log::state::failover_state::Server;
 use kingbus_log::state::intents::{Phase, Stage};
+use kingbus_mysql::{Action, Change, Observation};
 
 use super::Planner;
 use crate::hooks::{Hook, HookEvent};
-use crate::mysql::{Action, Change, Observation};
 
 impl Planner<'_> {
     pub(super) fn assert_change(&self, server: &Server, seen: &Observation, change: &Change) {

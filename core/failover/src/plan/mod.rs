@@ -28,6 +28,7 @@ use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::catalog::SourceDefinition;
 use kingbus_log::state::failover_state::Server;
 use kingbus_log::state::intents::Intents;
+use kingbus_mysql::{Action, Change, Observation, Visit};
 use serde::Serialize;
 use tracing::debug;
 
@@ -35,7 +36,6 @@ use self::conditions::Pace;
 pub(crate) use self::start::too_late_to_cancel;
 use crate::choice::Chooser;
 use crate::hooks::{HOOK_TIMEOUT_MS, Hook, HookEvent, HookRuns};
-use crate::mysql::{Action, Change, Observation, Visit};
 use crate::reconciler::{Output, Proposal, Reconciler};
 use crate::servers::{Running, Watch};
 use crate::status::operation_status;

@@ -3,10 +3,10 @@
 use kingbus_log::state::catalog::SourceDefinition;
 use kingbus_log::state::failover_state::Server;
 use kingbus_log::state::intents::{Cause, Phase, Promotion, Stage};
+use kingbus_mysql::Details;
 use tracing::debug;
 
 use super::Planner;
-use crate::mysql::Details;
 use crate::servers::{Reach, Watch};
 use crate::view::Stream;
 

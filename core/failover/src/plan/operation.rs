@@ -4,12 +4,12 @@ use kingbus_api::failover::{CheckCode, Fence};
 use kingbus_base::injected::{Bug, injected};
 use kingbus_log::state::failover_state::Server;
 use kingbus_log::state::intents::{Cause, Operation, Phase, Stage};
+use kingbus_mysql::{Action, Privilege};
 use tracing::debug;
 
 use super::Planner;
 use crate::checks::{self, gtids, matters_when_following};
 use crate::hooks::{Hook, HookEvent, HookRuns};
-use crate::mysql::{Action, Privilege};
 use crate::servers::Reach;
 
 /// The longest time for each of the two phases in which a live source takes no writes.

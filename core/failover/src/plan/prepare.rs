@@ -4,6 +4,7 @@ use kingbus_api::failover::Fence;
 use kingbus_base::injected::{Bug, injected};
 use kingbus_log::state::failover_state::Server;
 use kingbus_log::state::intents::{Cause, Operation, Phase, Stage};
+use kingbus_mysql::{Action, Observation};
 use tracing::debug;
 
 use super::Planner;
@@ -11,7 +12,6 @@ use super::conditions::{TargetNeed, awaits_tables, latest_gtids, target_need};
 use super::operation::{Outcome, STALL_MS_MAX, Setback, before_hook};
 use super::replication::unblock_applier;
 use crate::hooks::HOOK_TIMEOUT_MS;
-use crate::mysql::{Action, Observation};
 use crate::precautions::busy;
 
 /// A switchover is abandoned if its target does not get near the source within this time.

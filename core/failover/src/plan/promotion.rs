@@ -4,11 +4,11 @@ use kingbus_base::injected::{Bug, injected};
 use kingbus_log::state::failover_state::Server;
 use kingbus_log::state::intents::{Persisted, Promotion, Stage};
 use kingbus_log::state::safeguards::SafeguardChange;
+use kingbus_mysql::{Action, Lock, Observation, Privilege, Threads};
 
 use super::Planner;
 use super::replication::unblock_applier;
 use crate::hooks::{Hook, HookEvent};
-use crate::mysql::{Action, Lock, Observation, Privilege, Threads};
 use crate::view::Stream;
 
 /// Another candidate is tried if a stage takes longer than this.

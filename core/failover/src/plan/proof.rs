@@ -7,9 +7,9 @@
 use kingbus_binlog::gtid::{Gtid, Tsid};
 use kingbus_log::state::failover_state::Server;
 use kingbus_log::state::intents::Promotion;
+use kingbus_mysql::{Action, Lock, Observation, Privilege};
 
 use super::Planner;
-use crate::mysql::{Action, Lock, Observation, Privilege};
 
 impl Planner<'_> {
     /// Makes the source writable, and commits on it.

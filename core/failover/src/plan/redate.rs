@@ -7,9 +7,11 @@
 
 use kingbus_log::state::failover_state::Server;
 use kingbus_log::state::intents::Persisted;
+use kingbus_mysql::{
+    Action, ENABLED, Observation, Privilege, TIMEOUT, WAIT_NO_REPLICA, WAIT_POINT,
+};
 
 use super::Planner;
-use crate::mysql::{Action, ENABLED, Observation, Privilege, TIMEOUT, WAIT_NO_REPLICA, WAIT_POINT};
 
 pub(super) const ROLE: [&str; 2] = ["super_read_only", "read_only"];
 const SEMI_SYNC: [&str; 4] = [TIMEOUT, WAIT_NO_REPLICA, WAIT_POINT, ENABLED];

@@ -2,11 +2,11 @@
 
 use kingbus_log::state::failover_state::Server;
 use kingbus_log::state::intents::Cause;
+use kingbus_mysql::{Action, Channel, Observation, Threads};
 
 use super::Planner;
 use super::replication::{connect, unblock_applier};
 use crate::checks::obstacle_to_connect;
-use crate::mysql::{Action, Channel, Observation, Threads};
 
 /// An attached former source is moved once its receiver has been failing for this long.
 const STRANDED_MS: u64 = 5_000;

@@ -2,9 +2,9 @@
 
 use kingbus_log::state::failover_state::Server;
 use kingbus_log::state::intents::{Cause, ChannelGoal};
+use kingbus_mysql::{Action, Channel, Observation, Threads};
 
 use super::Planner;
-use crate::mysql::{Action, Channel, Observation, Threads};
 use crate::topology::Topology;
 
 /// A channel that delivers nothing for this long during an operation is pointed at this node.

@@ -4,12 +4,12 @@ use kingbus_base::version::Version;
 use kingbus_log::state::failover_state::Server;
 use kingbus_log::state::intents::Persisted;
 use kingbus_log::state::safeguards::{Quarantine, SafeguardChange};
+use kingbus_mysql::{Action, Observation, Privilege};
 use tracing::debug;
 
 use super::Planner;
 use super::redate::ROLE;
 use crate::integrity::Account;
-use crate::mysql::{Action, Observation, Privilege};
 use crate::reconciler::Proposal;
 
 impl Planner<'_> {

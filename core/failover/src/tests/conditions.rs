@@ -1,9 +1,9 @@
 //! Tests the questions that the plan asks during an operation.
 
 use kingbus_log::state::intents::Cause;
+use kingbus_mysql::{ENABLED, TIMEOUT, WAIT_NO_REPLICA};
 
 use super::*;
-use crate::mysql::{ENABLED, TIMEOUT, WAIT_NO_REPLICA};
 use crate::plan::conditions::{Pace, TargetNeed, WriteRisk, target_need, write_risk};
 
 #[test]

@@ -17,8 +17,8 @@ use kingbus_log::state::applied::Applied;
 use kingbus_log::state::catalog::{Identity, SourceDefinition, Start};
 use kingbus_log::state::failover_state::{Candidate, Server};
 use kingbus_log::state::intents::{Demoted, Intents};
+use kingbus_mysql::{Channel, ObjectName, Observation, VisitResult};
 
-use crate::mysql::{Channel, ObjectName, Observation, VisitResult};
 use crate::reconciler::Reconciler;
 use crate::servers::Running;
 use crate::topology::Topology;

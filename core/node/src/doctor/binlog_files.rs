@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use kingbus_failover::mysql::{Observation, RDS_RETENTION};
+use kingbus_mysql::{Observation, RDS_RETENTION};
 
 use super::servers::set;
 use super::service::Service;

@@ -1,7 +1,7 @@
 //! Checks that kingbus can log in to a source whose commits wait for it. After a restart of all nodes,
 //! there is no spare connection.
 
-use kingbus_failover::mysql::{Observation, Privilege};
+use kingbus_mysql::{Observation, Privilege};
 use kingbus_source::spare::CONNECTION_LIMIT_MIN;
 
 use super::Report;

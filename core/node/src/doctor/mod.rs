@@ -9,9 +9,9 @@ mod service;
 
 use kingbus_api::doctor::{Diagnosis, Verdict};
 use kingbus_api::status::{SourceStatus, Status};
-use kingbus_failover::mysql::Observation;
 use kingbus_log::state::catalog::SourceDefinition;
 use kingbus_log::state::failover_state::Server;
+use kingbus_mysql::Observation;
 use kingbus_source::Failure;
 
 pub use self::servers::has_standby;

@@ -5,7 +5,7 @@ use kingbus_api::failover::{CandidateStatus, CheckCode, FailoverStatus, Fence};
 use kingbus_api::standby;
 use kingbus_api::states::Commits;
 use kingbus_api::status::SourceStatus;
-use kingbus_failover::mysql::{FOREVER_MS, Observation};
+use kingbus_mysql::{FOREVER_MS, Observation};
 use kingbus_protocol::encryption::SslMode;
 use kingbus_source::Failure;
 

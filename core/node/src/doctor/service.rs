@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use kingbus_failover::mysql::{Observation, RDS_RETENTION};
+use kingbus_mysql::{Observation, RDS_RETENTION};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Service {

@@ -3,10 +3,10 @@
 use kingbus_api::refusal::ErrorCode;
 use kingbus_base::version::Version;
 use kingbus_failover::Request;
-use kingbus_failover::mysql::printable;
 use kingbus_log::state::catalog::Command;
 use kingbus_log::state::failover_state::{CANDIDATES_MAX, FailoverChange, Server};
 use kingbus_log::state::safeguards::{ComparisonResult, DIFFERING_TABLES_MAX, SafeguardChange};
+use kingbus_mysql::printable;
 
 use super::FailoverHandler;
 

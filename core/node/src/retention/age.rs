@@ -11,8 +11,8 @@ use kingbus_api::refusal::ErrorCode;
 use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::Index;
 use kingbus_binlog::event::Header;
-use kingbus_failover::mysql::FIXED_CLOCK_S;
 use kingbus_log::state::index::{BinlogFile, Row};
+use kingbus_mysql::FIXED_CLOCK_S;
 use serde::Serialize;
 
 use super::{PurgeRequest, RetentionHandler, Stage};

@@ -3,7 +3,7 @@
 use kingbus_api::alert::Kind;
 use kingbus_base::version::Version;
 use kingbus_failover::Request;
-use kingbus_failover::mysql::Channel;
+use kingbus_mysql::Channel;
 use kingbus_node::io::{AdminInput, Event};
 
 use super::topology::{DB1, DB2, Topology};

@@ -1,7 +1,7 @@
 //! Tests that the reconciler repeats what has failed or was never answered.
 
 use kingbus_base::version::Version;
-use kingbus_failover::mysql::{ChangeError, VisitResult};
+use kingbus_mysql::{ChangeError, VisitResult};
 
 use super::topology::{DB1, DB2, Topology};
 

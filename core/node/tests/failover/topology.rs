@@ -8,12 +8,12 @@ use kingbus_api::refusal::Refusal;
 use kingbus_base::types::{Epoch, TICK_MS};
 use kingbus_base::version::Version;
 use kingbus_binlog::gtid::{Gtid, Uuid};
-use kingbus_failover::mysql::{Action, ChangeError, Channel, Observation, VisitResult};
 use kingbus_failover::{Request, Switchover, Task, TaskResult};
 use kingbus_fixtures::binlog::Binlog;
 use kingbus_log::chunk::{ChunkBuilder, Part, Transaction};
 use kingbus_log::state::catalog::Start;
 use kingbus_log::state::failover_state::{Candidate, FailoverChange};
+use kingbus_mysql::{Action, ChangeError, Channel, Observation, VisitResult};
 use kingbus_node::io::{AdminEffect, AdminInput, Input, SourceEffect, SourceInput};
 
 use crate::support::nodes::Cluster;

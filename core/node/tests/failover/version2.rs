@@ -4,10 +4,10 @@ use kingbus_api::failover::Fence;
 use kingbus_api::refusal::ErrorCode;
 use kingbus_base::types::NodeId;
 use kingbus_base::version::Version;
-use kingbus_failover::mysql::Action;
 use kingbus_failover::{Request, Switchover};
 use kingbus_log::members::MemberChange;
 use kingbus_log::state::failover_state::{FailoverChange, Policy, Server, Switch};
+use kingbus_mysql::Action;
 use kingbus_node::io::AdminInput;
 
 use super::topology::{DB1, DB2, OLD_NODE, Topology};

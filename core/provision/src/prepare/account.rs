@@ -1,7 +1,7 @@
 //! Plans kingbus's account. It is created on the source, and reaches the replicas by replication.
 
 use kingbus_base::sql;
-use kingbus_failover::mysql::{Observation, Privilege, Question, printable};
+use kingbus_mysql::{Observation, Privilege, Question, printable};
 use kingbus_protocol::auth::{Password, Verifier};
 
 use super::topology::{Member, Topology};

@@ -4,8 +4,8 @@ mod account;
 pub(crate) mod switch;
 pub(crate) mod topology;
 
-use kingbus_failover::mysql::{Observation, Privilege};
 use kingbus_log::state::failover_state::Server;
+use kingbus_mysql::{Observation, Privilege};
 
 pub use self::account::Account;
 use self::topology::{Member, Topology};

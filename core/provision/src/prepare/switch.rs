@@ -8,8 +8,8 @@
 //! that is two stages ahead, and a source with `ON` no longer sends those without a GTID.
 
 use kingbus_base::sql::string_without_escapes as quoted;
-use kingbus_failover::mysql::{Privilege, printable};
 use kingbus_log::state::failover_state::Server;
+use kingbus_mysql::{Privilege, printable};
 
 use super::Prepare;
 use super::topology::{Member, Topology};

@@ -1,7 +1,7 @@
 //! Finds a source's replicas, and their replicas.
 
-use kingbus_failover::mysql::{Channel, Observation};
 use kingbus_log::state::failover_state::Server;
+use kingbus_mysql::{Channel, Observation};
 
 use crate::error::{Error, Problem};
 use crate::session::{self, Reader, on};

@@ -1,8 +1,8 @@
 //! Copies a donor with MySQL's clone plugin.
 
 use kingbus_base::sql::{identifier, string_without_escapes as quoted};
-use kingbus_failover::mysql::printable;
 use kingbus_log::state::failover_state::Server;
+use kingbus_mysql::printable;
 use kingbus_source::Reply;
 
 use super::{marker, other_engine_table};

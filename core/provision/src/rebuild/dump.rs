@@ -1,8 +1,8 @@
 //! Copies a donor with the server's own dump tool and client.
 
 use kingbus_base::sql::identifier;
-use kingbus_failover::mysql::{Action, printable};
 use kingbus_log::state::failover_state::Server;
+use kingbus_mysql::{Action, printable};
 use kingbus_source::Release;
 
 use super::{marker, on_each_channel, other_engine_table, safety};

@@ -17,8 +17,8 @@ mod salvage;
 
 use kingbus_api::failover::CheckCode;
 use kingbus_base::checksum::crc32c;
-use kingbus_failover::mysql::{Action, Threads, printable};
 use kingbus_log::state::failover_state::Server;
+use kingbus_mysql::{Action, Threads, printable};
 
 pub use self::deferred_gtids::DeferredGtids;
 pub use self::dump::{Dump, Tools};

@@ -1,7 +1,7 @@
 //! Decides whether a server's data may be erased.
 
-use kingbus_failover::mysql::{Observation, printable};
 use kingbus_log::state::failover_state::Server;
+use kingbus_mysql::{Observation, printable};
 
 use super::marker;
 use crate::attach::require_replication_privileges;

@@ -4,8 +4,8 @@ use bytes::BytesMut;
 use kingbus_base::sql::string_without_escapes as quoted;
 use kingbus_binlog::event::{Checksum, FormatDescription, GtidEvent, Header, MAGIC, kind, mariadb};
 use kingbus_binlog::gtid::{Gtid, GtidSet};
-use kingbus_failover::mysql::printable;
 use kingbus_log::state::failover_state::Server;
+use kingbus_mysql::printable;
 use kingbus_protocol::packet::Inbound;
 
 use crate::error::{Error, Problem};

@@ -1,6 +1,6 @@
 //! Models the locks that backup tools take on a whole server, and the loading of a dump.
 
-use kingbus_failover::mysql::Lock;
+use kingbus_mysql::Lock;
 use kingbus_source::Reply;
 
 use super::commits::Work;

@@ -4,7 +4,7 @@
 //! writes queue behind it. A transaction that is idle does not hold it up, and fails at its commit.
 
 use kingbus_binlog::gtid::{Gtid, Tsid};
-use kingbus_failover::mysql::Lock;
+use kingbus_mysql::Lock;
 use kingbus_source::Reply;
 
 use super::mariadb::FLUSH_ENGINE_LOGS;

@@ -1,7 +1,7 @@
 //! Models logins, privileges and the life of a session, which can outlast its connection.
 
 use kingbus_binlog::gtid::{Gtid, Uuid};
-use kingbus_failover::mysql::Lock;
+use kingbus_mysql::Lock;
 use kingbus_source::Reply;
 
 use super::commits::Work;

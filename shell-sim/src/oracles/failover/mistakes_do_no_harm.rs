@@ -1,7 +1,7 @@
 //! Checks that a wrong address neither changes an unrelated server nor takes kingbus off a working source
 //! (docs/internals/failover.md).
 
-use kingbus_failover::mysql::Visit;
+use kingbus_mysql::Visit;
 
 use crate::engine::Env;
 use crate::models::fleet::{KINGBUS, ServerId};

@@ -28,8 +28,8 @@ pub(crate) mod tasks_are_current;
 pub(crate) mod write_stalls_are_short;
 
 use kingbus_binlog::gtid::GtidSet;
-use kingbus_failover::mysql::FOREVER_MS;
 use kingbus_log::state::intents::{Intents, SemiSyncSettings};
+use kingbus_mysql::FOREVER_MS;
 
 use crate::engine::{Channel, Env, node_id, node_index};
 use crate::models::fleet::{Host, Quirk, ServerId, TICK_MS};

@@ -2,11 +2,11 @@
 //! have been true at some time since the leader's latest observation of that server began.
 
 use kingbus_api::failover::Fence;
-use kingbus_failover::mysql::Lock;
 use kingbus_failover::{Hook, HookEvent};
 use kingbus_log::state::intents::{
     ChannelGoal, Intents, Operation, Persisted, SemiSyncSettings, SourceRecord,
 };
+use kingbus_mysql::Lock;
 
 use super::steps_are_in_order::Observations;
 use super::{Facts, PerServer, semi_sync, waits_forever};

@@ -2,8 +2,8 @@
 //! harm only after a second fault.
 
 use kingbus_api::failover::Fence;
-use kingbus_failover::mysql::Action;
 use kingbus_failover::{Task, TaskResult};
+use kingbus_mysql::Action;
 
 use super::{Facts, PerServer};
 use crate::engine::Env;

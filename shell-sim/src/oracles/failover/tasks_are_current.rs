@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 
 use kingbus_api::failover::Fence;
-use kingbus_failover::mysql::Action;
 use kingbus_failover::{HookEvent, Task};
 use kingbus_log::state::intents::{Phase, Stage};
+use kingbus_mysql::Action;
 
 use super::Facts;
 use crate::engine::{Env, PerNode};

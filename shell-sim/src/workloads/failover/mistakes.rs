@@ -1,10 +1,10 @@
 //! Plays an operator who repeats old commands, mistypes addresses and reloads servers.
 
 use kingbus_api::refusal::ErrorCode;
-use kingbus_failover::mysql::{Conversation, Next, StoreAccount, Visit, VisitResult};
 use kingbus_failover::{Request, Role, Task, TaskResult};
 use kingbus_log::state::catalog::SourceDefinition;
 use kingbus_log::state::failover_state::{Candidate, FailoverChange};
+use kingbus_mysql::{Conversation, Next, StoreAccount, Visit, VisitResult};
 use kingbus_node::io::{AdminInput, Effect, SourceEffect};
 
 use super::checks::checks;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use kingbus_failover::mysql::{self, Conversation, Next, StoreAccount, VisitResult};
 use kingbus_failover::{Hook, PERMIT_TIMEOUT_MS, Task, TaskResult};
+use kingbus_mysql::{Conversation, Next, StoreAccount, VisitResult};
 use kingbus_node::io::{Effect, Input, SourceEffect, SourceInput};
 use kingbus_source::Reply;
 
@@ -113,7 +113,13 @@ impl Workload for Tasks {
 }
 
 impl Tasks {
-    fn start_visit(&mut self, env: &mut Env<'_>, id: TaskId, route: Route, plan: &mysql::Visit) {
+    fn start_visit(
+        &mut self,
+        env: &mut Env<'_>,
+        id: TaskId,
+        route: Route,
+        plan: &kingbus_mysql::Visit,
+    ) {
         let node = route.process.node;
         let store = StoreAccount {
             host: format!("node{}", env.machine_of(node) + 1),

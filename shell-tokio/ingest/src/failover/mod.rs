@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kingbus_failover::mysql::VisitResult;
 use kingbus_failover::{PERMIT_TIMEOUT_MS, Task, TaskResult};
+use kingbus_mysql::VisitResult;
 use kingbus_node::io::SourceInput;
 use kingbus_platform::config::Config;
 use kingbus_platform::os::srv;

@@ -4,10 +4,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use kingbus_api::streams::login_name;
-use kingbus_failover::mysql::{
-    Conversation, Details, Next, Observation, StoreAccount, Visit, VisitResult,
-};
 use kingbus_log::state::catalog::SourceDefinition;
+use kingbus_mysql::{Conversation, Details, Next, Observation, StoreAccount, Visit, VisitResult};
 use kingbus_platform::config::Config;
 use kingbus_source::Failure;
 use kingbus_sql_client::error::{SqlError, SqlFault};

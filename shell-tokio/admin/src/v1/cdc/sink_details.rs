@@ -5,7 +5,7 @@ use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::stream_position::StreamPosition;
 use kingbus_base::version::Version;
 use kingbus_cdc_runtime::sinks::config_of;
-use kingbus_failover::mysql::Observation;
+use kingbus_mysql::Observation;
 use kingbus_schema::SourceTraits;
 use kingbus_sink::risks::{self, Evidence};
 use kingbus_sink::worker::Assignment;

@@ -10,7 +10,7 @@ use kingbus_admin_api::binlog::RestorePoint;
 use kingbus_admin_api::headers::{host_name, is_loopback};
 use kingbus_api::dump::user_until;
 use kingbus_api::streams::{DEFAULT, login_name};
-use kingbus_failover::mysql::StoreAccount;
+use kingbus_mysql::StoreAccount;
 use kingbus_platform::config::new_source::NewSource;
 use kingbus_platform::config::user_input;
 use kingbus_platform::secret::Secret;

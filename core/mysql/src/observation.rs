@@ -12,17 +12,17 @@ use kingbus_log::state::intents::{ChannelGoal, Persisted, SemiSyncSettings};
 use kingbus_source::Release;
 use serde::{Deserialize, Serialize};
 
-use super::action::Dialect;
+use crate::action::Dialect;
 
 /// A semi-sync timeout from this value on outlasts any failover.
 pub const FOREVER_MS: u64 = 3_600_000;
 
-pub(crate) const ENABLED: &str = "rpl_semi_sync_source_enabled";
-pub(crate) const TIMEOUT: &str = "rpl_semi_sync_source_timeout";
-pub(crate) const WAIT_POINT: &str = "rpl_semi_sync_source_wait_point";
-pub(crate) const WAIT_NO_REPLICA: &str = "rpl_semi_sync_source_wait_no_replica";
+pub const ENABLED: &str = "rpl_semi_sync_source_enabled";
+pub const TIMEOUT: &str = "rpl_semi_sync_source_timeout";
+pub const WAIT_POINT: &str = "rpl_semi_sync_source_wait_point";
+pub const WAIT_NO_REPLICA: &str = "rpl_semi_sync_source_wait_no_replica";
 pub(crate) const WAIT_COUNT: &str = "rpl_semi_sync_source_wait_for_replica_count";
-pub(crate) const REPLICA_ENABLED: &str = "rpl_semi_sync_replica_enabled";
+pub const REPLICA_ENABLED: &str = "rpl_semi_sync_replica_enabled";
 
 /// The state of a server.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -15,11 +15,11 @@ use std::collections::VecDeque;
 use kingbus_source::{Failure, Reply};
 use serde::{Deserialize, Serialize};
 
-use super::action::{Action, Dialect, StoreAccount};
-use super::observation::Observation;
-use super::questions::{Details, LOCK, Question, RESCUE_LOCK};
-use super::{printable, without_literals};
-use crate::mysql::QuestionError;
+use crate::QuestionError;
+use crate::action::{Action, Dialect, StoreAccount};
+use crate::observation::Observation;
+use crate::questions::{Details, LOCK, Question, RESCUE_LOCK};
+use crate::{printable, without_literals};
 
 /// `ER_PARSE_ERROR`, whose message quotes the statement.
 const PARSE_ERROR: u16 = 1064;

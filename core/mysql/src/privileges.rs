@@ -3,7 +3,7 @@
 use kingbus_base::sql;
 use kingbus_source::Release;
 
-use super::observation::Observation;
+use crate::observation::Observation;
 
 /// A global privilege that failover uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -132,7 +132,7 @@ impl Observation {
 }
 
 /// Returns the global privileges in a row of `SHOW GRANTS`.
-pub(super) fn parse_grant(row: &str) -> impl Iterator<Item = &str> {
+pub(crate) fn parse_grant(row: &str) -> impl Iterator<Item = &str> {
     let granted = row
         .strip_prefix("GRANT ")
         .and_then(|rest| rest.split_once(" ON "));

@@ -10,11 +10,11 @@ use kingbus_log::state::intents::{Persisted, SemiSyncSettings};
 use kingbus_source::Release;
 use serde::Serialize;
 
-use super::observation::{ENABLED, TIMEOUT, WAIT_COUNT, WAIT_NO_REPLICA, WAIT_POINT};
+use crate::observation::{ENABLED, TIMEOUT, WAIT_COUNT, WAIT_NO_REPLICA, WAIT_POINT};
 
 /// The retry options of a channel that kingbus configures.
-pub(super) const CONNECT_RETRY: &str = "1";
-pub(super) const RETRY_COUNT: &str = "86400";
+pub(crate) const CONNECT_RETRY: &str = "1";
+pub(crate) const RETRY_COUNT: &str = "86400";
 
 /// One change to a server. Channels are identified by name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]

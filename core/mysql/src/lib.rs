@@ -1,6 +1,8 @@
 //! Builds the SQL that observes and changes a MySQL server, and parses the replies. The shell only
 //! carries statements and results.
 
+#![forbid(unsafe_code)]
+
 mod action;
 mod conversation;
 mod observation;
@@ -13,14 +15,14 @@ pub use conversation::{Change, ChangeError, Conversation, Next, Unobserved, Visi
 pub use observation::{
     Channel, FOREVER_MS, Group, Lock, ObjectName, Observation, OpenWrites, Session, Subject,
 };
-pub(crate) use observation::{ENABLED, REPLICA_ENABLED, TIMEOUT, WAIT_NO_REPLICA, WAIT_POINT};
+pub use observation::{ENABLED, REPLICA_ENABLED, TIMEOUT, WAIT_NO_REPLICA, WAIT_POINT};
 pub use privileges::Privilege;
-pub(crate) use questions::SESSIONS_MAX;
+pub use questions::SESSIONS_MAX;
 pub use questions::{Details, FIXED_CLOCK_S, OBJECTS, Question, QuestionError, RDS_RETENTION};
 pub use rows::object_name;
 
 /// `ER_LOCK_WAIT_TIMEOUT`.
-pub(crate) const LOCK_WAIT_TIMEOUT: u16 = 1205;
+pub const LOCK_WAIT_TIMEOUT: u16 = 1205;
 
 /// Maximum length of text from a server in a message.
 const TEXT_CHARS_MAX: usize = 300;

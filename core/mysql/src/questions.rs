@@ -5,16 +5,16 @@ use kingbus_binlog::gtid::Uuid;
 use kingbus_source::Reply;
 use serde::Serialize;
 
-use super::observation::{Channel, Group, Lock, Observation, Subject};
-use super::privileges::{Privilege, parse_grant};
-use super::rows::{channel, modern, named, object_name, open_writes, options, pairs, session};
-use super::{LOCK_WAIT_TIMEOUT, printable};
+use crate::observation::{Channel, Group, Lock, Observation, Subject};
+use crate::privileges::{Privilege, parse_grant};
+use crate::rows::{channel, modern, named, object_name, open_writes, options, pairs, session};
+use crate::{LOCK_WAIT_TIMEOUT, printable};
 
 /// The user-level lock that a session holds for as long as it may change the server.
-pub(super) const LOCK: &str = "kingbus_failover";
+pub(crate) const LOCK: &str = "kingbus_failover";
 
 /// The lock that takes its place while a stuck session cannot release it.
-pub(super) const RESCUE_LOCK: &str = "kingbus_failover_rescue";
+pub(crate) const RESCUE_LOCK: &str = "kingbus_failover_rescue";
 
 /// The lock that a session holds while it reads the binlog's status. That statement hangs and survives
 /// `KILL` while the binlog cannot be written, so only one session at a time may run it.
@@ -91,7 +91,7 @@ pub const OBJECTS: &str = "SELECT SCHEMA_NAME, '' FROM information_schema.schema
     AND TABLE_SCHEMA NOT IN ('mysql', 'sys', 'performance_schema', 'information_schema')";
 const OBJECTS_MAX: usize = 20_000;
 
-pub(crate) const SESSIONS_MAX: usize = 200;
+pub const SESSIONS_MAX: usize = 200;
 
 /// Killed sessions sort last, so a result without live sessions proves that there are none.
 const SESSIONS: &str = "SELECT p.ID, p.USER, p.HOST, p.COMMAND, p.TIME, LEFT(p.INFO, 100), \
@@ -191,7 +191,7 @@ impl Question {
     ];
 
     /// The other queries of an observation, in order.
-    pub(super) const STATE: [Question; 20] = [
+    pub(crate) const STATE: [Question; 20] = [
         Question::Variables,
         Question::Persisted,
         Question::SetAtRuntime,

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use kingbus_binlog::gtid::{GtidSet, Uuid};
 
-use super::action::{CONNECT_RETRY, RETRY_COUNT};
-use super::observation::{Channel, ObjectName, OpenWrites, Session};
-use super::{printable, without_literals};
+use crate::action::{CONNECT_RETRY, RETRY_COUNT};
+use crate::observation::{Channel, ObjectName, OpenWrites, Session};
+use crate::{printable, without_literals};
 
 /// `ER_ACCESS_DENIED_ERROR`, as a channel's status shows it.
 const ACCESS_DENIED: &str = "1045";
@@ -21,20 +21,20 @@ const WRITES: [&str; 10] = [
 const READS: [&str; 3] = ["SELECT", "SHOW", "DO"];
 
 /// Converts a name to lower case and to the terms of MySQL 8.4.
-pub(super) fn modern(name: &str) -> String {
+pub(crate) fn modern(name: &str) -> String {
     name.to_ascii_lowercase()
         .replace("master", "source")
         .replace("slave", "replica")
 }
 
-pub(super) fn pairs(rows: &[Vec<String>]) -> Option<BTreeMap<String, String>> {
+pub(crate) fn pairs(rows: &[Vec<String>]) -> Option<BTreeMap<String, String>> {
     let pair = |row: &Vec<String>| Some((modern(row.first()?), printable(row.get(1)?)));
     rows.iter().map(pair).collect()
 }
 
 type NamedRow<'a> = BTreeMap<String, &'a str>;
 
-pub(super) fn named<'a>(columns: &[String], row: &'a [String]) -> NamedRow<'a> {
+pub(crate) fn named<'a>(columns: &[String], row: &'a [String]) -> NamedRow<'a> {
     columns
         .iter()
         .map(|name| modern(name))
@@ -43,7 +43,7 @@ pub(super) fn named<'a>(columns: &[String], row: &'a [String]) -> NamedRow<'a> {
 }
 
 /// Lists the non-empty columns among `names` as server options.
-pub(super) fn options(row: &NamedRow<'_>, names: &[&str]) -> String {
+pub(crate) fn options(row: &NamedRow<'_>, names: &[&str]) -> String {
     let option = |name: &&str| {
         let value = row.get(*name).filter(|value| !value.is_empty())?;
         Some(format!("{}={value}", name.replace('_', "-")))
@@ -57,7 +57,7 @@ pub(super) fn options(row: &NamedRow<'_>, names: &[&str]) -> String {
     )
 }
 
-pub(super) fn channel(row: &NamedRow<'_>) -> Option<Channel> {
+pub(crate) fn channel(row: &NamedRow<'_>) -> Option<Channel> {
     const FILTERS: [&str; 10] = [
         "replicate_do_domain_ids",
         "replicate_ignore_domain_ids",
@@ -118,7 +118,7 @@ pub(super) fn channel(row: &NamedRow<'_>) -> Option<Channel> {
     Some(channel)
 }
 
-/// Parses a row of [`OBJECTS`](super::OBJECTS).
+/// Parses a row of [`OBJECTS`](crate::OBJECTS).
 pub fn object_name(row: &[String]) -> Option<ObjectName> {
     let [database, table] = row else {
         return None;
@@ -129,7 +129,7 @@ pub fn object_name(row: &[String]) -> Option<ObjectName> {
     })
 }
 
-pub(super) fn session(row: &[String]) -> Option<Session> {
+pub(crate) fn session(row: &[String]) -> Option<Session> {
     let [
         id,
         user,
@@ -163,7 +163,7 @@ pub(super) fn session(row: &[String]) -> Option<Session> {
 ///
 /// `XA RECOVER` would need another privilege, and `innodb_trx` is a cache that is not refreshed while it is
 /// being polled. A statement that imitates this format can only add to the counts.
-pub(super) fn open_writes(status: &str) -> Option<OpenWrites> {
+pub(crate) fn open_writes(status: &str) -> Option<OpenWrites> {
     if status.contains("... truncated...") || !status.contains("END OF INNODB MONITOR OUTPUT") {
         return None;
     }
