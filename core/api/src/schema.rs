@@ -4,6 +4,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::string_enum::string_enum;
 
+/// The databases that belong to MySQL or MariaDB itself.
+pub const SYSTEM_DATABASES: [&str; 4] =
+    ["mysql", "sys", "information_schema", "performance_schema"];
+
 string_enum! {
     /// Where the change stream gets the column names of new rows.
     NameOrigin {

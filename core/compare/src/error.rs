@@ -2,6 +2,7 @@
 
 use kingbus_cdc::snapshot::error::ReadError;
 use kingbus_cdc::snapshot::reader::{INTERRUPTED, NO_TABLE, OUTDATED};
+use kingbus_mysql::SessionError;
 
 use crate::world::Side;
 
@@ -62,6 +63,17 @@ pub(crate) enum Scope {
 }
 
 impl Error {
+    pub(crate) fn of(side: Side, error: SessionError) -> Error {
+        match error {
+            SessionError::Rejected { code, message, .. } => Error::Server {
+                side,
+                code,
+                message,
+            },
+            other => Error::Io(other.to_string()),
+        }
+    }
+
     pub(crate) fn scope(&self) -> Scope {
         match self {
             Error::Outdated | Error::Statements => Scope::Attempt,

@@ -67,11 +67,11 @@ impl Scan {
                 if !source.is_open() && !replica.is_open() {
                     servers.throttle(std::mem::take(&mut unpaced));
                 }
-                servers.world.progress(
-                    &definition.name(),
-                    scan.rows,
-                    definition.layout.rows_estimated(),
-                );
+                let (database, table) = definition.name();
+                let rows = scan.rows;
+                let total = rows.max(definition.layout.rows_estimated());
+                let text = format!("{database}.{table}  {rows} of about {total} rows");
+                servers.world.progress(&text);
                 continue;
             }
             let taken = match [source.row(), replica.row()] {

@@ -1,16 +1,15 @@
 //! Orders reads on the two servers by their GTIDs.
 
-use kingbus_binlog::gtid::{Gtid, GtidSet, Uuid};
+use kingbus_binlog::gtid::GtidSet;
 use kingbus_cdc::snapshot::Rows;
 use kingbus_cdc::snapshot::reader::{Query, parse_owned};
-use kingbus_source::{Release, Reply};
+use kingbus_mysql::{GtidWait, Observation, Session, SessionError, on};
+use kingbus_source::Reply;
 use serde::Deserialize;
 
 use crate::Comparison;
 use crate::error::Error;
 use crate::world::{Side, World};
-
-const EXECUTED: &str = "SELECT @@GLOBAL.gtid_executed";
 
 const LAG_REPORT_MS: u64 = 2_000;
 const PAUSE_MS_MAX: u64 = 200;
@@ -19,8 +18,8 @@ pub(crate) struct Servers<'a> {
     pub(crate) world: &'a mut dyn World,
     pub(crate) rows_per_s_max: Option<u64>,
     timeout_ms: u64,
-    /// The replica's identity, if it runs MariaDB.
-    mariadb: Option<Uuid>,
+    /// The replica's version and identity.
+    replica: Observation,
     /// When the rows read so far are within the rate limit.
     due_us: u64,
     /// What both servers are known to show.
@@ -58,30 +57,33 @@ impl<'a> Servers<'a> {
             world,
             rows_per_s_max: comparison.rows_per_s_max,
             timeout_ms: comparison.timeout_ms,
-            mariadb: None,
+            replica: Observation::default(),
             due_us: 0,
             shown: GtidSet::default(),
             awaited: GtidSet::default(),
         };
-        let is_mariadb = servers.is_mariadb(Side::Source)?;
-        if servers.is_mariadb(Side::Replica)? != is_mariadb {
+        let source = servers.ask(Side::Source, |session| session.identify())?;
+        servers.replica = servers.ask(Side::Replica, |session| session.identify())?;
+        if source.is_mariadb() != servers.replica.is_mariadb() {
             return Err(Error::OtherFlavor);
         }
-        let identity = if is_mariadb {
-            "SELECT @@server_id"
-        } else {
-            "SELECT @@server_uuid"
-        };
-        let replica = servers.rows(Side::Replica, identity)?.concat();
-        if servers.rows(Side::Source, identity)?.concat() == replica {
+        if source.uuid == servers.replica.uuid {
             return Err(Error::IsSource);
         }
-        servers.mariadb = Uuid::of_identity(&replica.concat()).filter(|_| is_mariadb);
         Ok(servers)
     }
 
     pub(crate) fn rows(&mut self, side: Side, statement: &str) -> Result<Rows, Error> {
-        rows_of(side, self.world.query(side, statement)?)
+        self.ask(side, |session| session.rows(statement))
+    }
+
+    fn ask<T>(
+        &mut self,
+        side: Side,
+        query: impl FnOnce(&mut Session<'_>) -> Result<T, SessionError>,
+    ) -> Result<T, Error> {
+        let server = self.world.server(side);
+        query(&mut on(self.world, &server)).map_err(|error| Error::of(side, error))
     }
 
     /// Passes on each row of the `SELECT` that has been sent.
@@ -96,8 +98,14 @@ impl<'a> Servers<'a> {
 
     /// Passes on the next rows, and returns whether they were the last.
     pub(crate) fn fetch(&mut self, side: Side, row: &mut dyn FnMut(&[u8])) -> Result<bool, Error> {
-        let end = self.world.fetch(side, row)?;
-        Ok(end.map(|reply| rows_of(side, reply)).transpose()?.is_some())
+        match self.world.fetch(side, row)? {
+            Some(Reply::Error { code, message }) => Err(Error::Server {
+                side,
+                code,
+                message,
+            }),
+            end => Ok(end.is_some()),
+        }
     }
 
     /// Sleeps as the rate limit requires after these rows. Idle time does not earn a burst.
@@ -138,10 +146,10 @@ impl<'a> Servers<'a> {
     ) -> Result<(T, Bracket), Error> {
         let now = self.await_source()?;
         let applied = self.applied()?;
-        if self.has_reached(&applied, &now) {
+        if self.wait_for(&now).update(&applied, 0) {
             self.awaited = now.clone();
         }
-        if self.has_reached(&applied, &self.awaited) {
+        if self.wait_for(&self.awaited).update(&applied, 0) {
             self.shown = std::mem::replace(&mut self.awaited, now);
         }
         let low = self.shown.clone();
@@ -199,28 +207,38 @@ impl<'a> Servers<'a> {
     /// Waits until the replica shows all that the source shows now.
     fn await_replica(&mut self) -> Result<(), Error> {
         let wanted = self.logged()?;
-        let mut retry = self.retry();
-        let mut applied = self.applied()?;
+        let mut wait = self.wait_for(&wanted);
+        let mut pause_ms = 1;
         let mut report_at_ms = Some(self.world.now_ms() + LAG_REPORT_MS);
-        while !self.has_reached(&applied, &wanted) {
-            if report_at_ms
-                .take_if(|at_ms| self.world.now_ms() >= *at_ms)
-                .is_some()
-            {
+        loop {
+            let applied = self.applied()?;
+            let now_ms = self.world.now_ms();
+            if wait.update(&applied, now_ms) {
+                return Ok(());
+            }
+            if report_at_ms.take_if(|at_ms| now_ms >= *at_ms).is_some() {
                 self.world.report_lag();
             }
-            if !retry.pause(self) {
+            if wait.is_stalled(now_ms) {
                 return Err(Error::ReplicaStalled {
-                    missing: wanted.minus(&applied).to_string(),
+                    missing: wanted.intersection(wait.missing()).to_string(),
                     seconds: self.timeout_s(),
                 });
             }
-            let earlier = std::mem::replace(&mut applied, self.applied()?);
-            if self.has_advanced(&earlier, &applied, &wanted) {
-                retry.renew(self);
-            }
+            self.world.sleep(pause_ms);
+            pause_ms = (pause_ms * 2).min(PAUSE_MS_MAX);
         }
-        Ok(())
+    }
+
+    /// Starts a wait for what the source has logged.
+    fn wait_for(&self, logged: &GtidSet) -> GtidWait {
+        let wanted = GtidSet::new().through(logged);
+        GtidWait::new(
+            self.replica.uuid,
+            wanted,
+            self.timeout_ms,
+            self.world.now_ms(),
+        )
     }
 
     pub(crate) fn retry(&self) -> Retry {
@@ -228,11 +246,6 @@ impl<'a> Servers<'a> {
             since_ms: self.world.now_ms(),
             pause_ms: 1,
         }
-    }
-
-    fn is_mariadb(&mut self, side: Side) -> Result<bool, Error> {
-        let version = self.rows(side, "SELECT @@version")?.concat().concat();
-        Ok(Release::of(&version).flavor().is_mariadb())
     }
 
     fn timeout_s(&self) -> u64 {
@@ -243,14 +256,15 @@ impl<'a> Servers<'a> {
     fn await_source(&mut self) -> Result<GtidSet, Error> {
         let logged = self.logged()?;
         let end = self
-            .mariadb
-            .map(|_| self.coordinate("SHOW MASTER STATUS", 0, 1))
+            .replica
+            .is_mariadb()
+            .then(|| self.coordinate("SHOW MASTER STATUS", 0, 1))
             .transpose()?;
         let mut retry = self.retry();
         loop {
             let is_visible = match end {
                 Some(end) => self.coordinate("SHOW STATUS LIKE 'binlog_snapshot_%'", 1, 3)? >= end,
-                None => self.gtids(Side::Source, EXECUTED)?.contains_set(&logged),
+                None => self.source_gtids("gtid_executed")?.contains_set(&logged),
             };
             if is_visible {
                 return Ok(logged);
@@ -262,59 +276,26 @@ impl<'a> Servers<'a> {
 
     /// Returns at least the transactions that the source shows. For MariaDB, it is a position.
     fn logged(&mut self) -> Result<GtidSet, Error> {
-        if self.mariadb.is_some() {
-            return self.gtids(Side::Source, "SELECT @@GLOBAL.gtid_binlog_pos");
+        if self.replica.is_mariadb() {
+            return self.source_gtids("gtid_binlog_pos");
         }
         let owned = self
             .rows(Side::Source, &Query::Owned.sql())?
             .concat()
             .concat();
         let mut logged = parse_owned(&owned).map_err(|refusal| Error::Io(refusal.to_string()))?;
-        logged.union(&self.gtids(Side::Source, EXECUTED)?);
+        logged.union(&self.source_gtids("gtid_executed")?);
         Ok(logged)
     }
 
-    /// Returns at most the transactions that the replica shows.
     fn applied(&mut self) -> Result<GtidSet, Error> {
-        let Some(identity) = self.mariadb else {
-            return self.gtids(Side::Replica, EXECUTED);
-        };
-        let mut applied = self.gtids(Side::Replica, "SELECT @@GLOBAL.gtid_slave_pos")?;
-        // A former source has not replicated its own transactions.
-        applied.union(
-            &self
-                .gtids(Side::Replica, "SELECT @@GLOBAL.gtid_binlog_state")?
-                .of_uuid(identity),
-        );
-        Ok(applied)
+        let server = self.world.server(Side::Replica);
+        let applied = on(self.world, &server).applied(&self.replica);
+        applied.map_err(|error| Error::of(Side::Replica, error))
     }
 
-    fn has_reached(&self, applied: &GtidSet, wanted: &GtidSet) -> bool {
-        let Some(identity) = self.mariadb else {
-            return applied.contains_set(wanted);
-        };
-        // The number of an errant transaction says nothing about the source's.
-        let replicated = applied.minus(&applied.of_uuid(identity));
-        replicated.has_reached(&wanted.minus(applied))
-    }
-
-    /// Later transactions do not count, or a gap would be waited for forever.
-    fn has_advanced(&self, earlier: &GtidSet, applied: &GtidSet, wanted: &GtidSet) -> bool {
-        let new = applied.minus(earlier);
-        if self.mariadb.is_none() {
-            return new.intersects(wanted);
-        }
-        let awaited = wanted.domain_ends();
-        let is_awaited = |(domain, gtid): (u32, Gtid)| {
-            awaited.get(&domain).is_some_and(|end| gtid.gno <= end.gno)
-        };
-        new.domain_ends().into_iter().any(is_awaited)
-    }
-
-    fn gtids(&mut self, side: Side, query: &str) -> Result<GtidSet, Error> {
-        let text = self.rows(side, query)?.concat().concat();
-        text.parse()
-            .map_err(|error| Error::Io(format!("{side} reports malformed GTIDs: {error}")))
+    fn source_gtids(&mut self, variable: &str) -> Result<GtidSet, Error> {
+        self.ask(Side::Source, |session| session.gtids(variable))
     }
 
     /// Returns the number of a binlog file and an offset in it, from two values of a result.
@@ -340,17 +321,5 @@ impl Retry {
 
     pub(crate) fn renew(&mut self, servers: &Servers<'_>) {
         self.since_ms = servers.world.now_ms();
-    }
-}
-
-fn rows_of(side: Side, reply: Reply) -> Result<Rows, Error> {
-    match reply {
-        Reply::Done => Ok(Rows::new()),
-        Reply::Rows { rows, .. } => Ok(rows),
-        Reply::Error { code, message } => Err(Error::Server {
-            side,
-            code,
-            message,
-        }),
     }
 }

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use kingbus_binlog::gtid::GtidSet;
-use kingbus_schema::Name;
+use kingbus_log::state::failover_state::Server;
+use kingbus_mysql::{Io, SessionError};
 use kingbus_source::Reply;
 use serde_json::{Value, json};
 
@@ -79,13 +80,14 @@ fn numbers_after<'a>(text: &'a str, prefix: &'a str) -> impl Iterator<Item = u32
     text.split(prefix).skip(1).filter_map(number)
 }
 
-impl World for Model {
-    fn query(&mut self, side: Side, statement: &str) -> Result<Reply, Error> {
-        self.call()?;
+impl Io for Model {
+    fn query(&mut self, server: &Server, statement: &str) -> Result<Reply, SessionError> {
+        self.call()
+            .map_err(|error| SessionError::Lost(error.to_string()))?;
+        let side = Side::BOTH[usize::from(server.port)];
         let has = |part: &str| statement.contains(part);
         let text = match side {
-            _ if has("@@server_uuid") => side.to_string(),
-            _ if has("@@version") => "8.4.2".to_owned(),
+            _ if has("server_uuid") => format!("8.4.2,{}{},root@%,", server.port, &UUID[1..]),
             Side::Replica if has("gtid_executed") && self.is_replica_stopped => String::new(),
             _ if has("gtid_executed") => self.executed(),
             _ if has("'BASE TABLE'") => "d,t".to_owned(),
@@ -104,6 +106,25 @@ impl World for Model {
                 .map(|row| row.split(',').map(str::to_owned).collect())
                 .collect(),
         })
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.now_ms
+    }
+
+    fn sleep(&mut self, ms: u64) {
+        self.now_ms += ms;
+    }
+
+    fn progress(&mut self, _: &str) {}
+}
+
+impl World for Model {
+    fn server(&self, side: Side) -> Server {
+        Server {
+            host: "db".to_owned(),
+            port: side as u16,
+        }
     }
 
     fn select(&mut self, side: Side, statement: &str) -> Result<(), Error> {
@@ -158,17 +179,7 @@ impl World for Model {
         Ok(())
     }
 
-    fn now_ms(&self) -> u64 {
-        self.now_ms
-    }
-
-    fn sleep(&mut self, ms: u64) {
-        self.now_ms += ms;
-    }
-
     fn report_lag(&mut self) {}
-
-    fn progress(&mut self, _: &Name, _: u64, _: u64) {}
 }
 
 fn hot_row(table: &mut Table, number: u32) -> Value {

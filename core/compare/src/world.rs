@@ -4,7 +4,8 @@ use std::fmt;
 
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_cdc::snapshot::reader::{Query, SCAN_SESSION, SESSION};
-use kingbus_schema::Name;
+use kingbus_log::state::failover_state::Server;
+use kingbus_mysql::Io;
 use kingbus_source::Reply;
 
 use crate::error::Error;
@@ -15,12 +16,12 @@ pub enum Side {
     Replica,
 }
 
-/// The two servers, the cluster and the clock.
+/// The cluster, and results that are too large to hold.
 ///
 /// If a statement is sent while an earlier result is unread, or after a connection was lost, it needs a new
 /// connection, which executes [`session`] first.
-pub trait World {
-    fn query(&mut self, side: Side, statement: &str) -> Result<Reply, Error>;
+pub trait World: Io {
+    fn server(&self, side: Side) -> Server;
 
     /// Sends a `SELECT` without waiting for its rows.
     fn select(&mut self, side: Side, statement: &str) -> Result<(), Error>;
@@ -39,14 +40,8 @@ pub trait World {
         line: &mut dyn FnMut(&[u8]),
     ) -> Result<(), Error>;
 
-    fn now_ms(&self) -> u64;
-
-    fn sleep(&mut self, ms: u64);
-
     /// Says once per wait that the replica is taking a while to catch up.
     fn report_lag(&mut self);
-
-    fn progress(&mut self, table: &Name, rows: u64, rows_estimated: u64);
 }
 
 /// Returns the statements that set up a new connection.

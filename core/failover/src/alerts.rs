@@ -4,7 +4,7 @@ use kingbus_api::alert::Kind;
 use kingbus_api::failover::Fence;
 use kingbus_log::state::failover_state::Server;
 use kingbus_log::state::intents::Operation;
-use kingbus_mysql::{Observation, Privilege, Session};
+use kingbus_mysql::{ClientSession, Observation, Privilege};
 
 use crate::checks::{self, gtids};
 use crate::choice::Verdict;
@@ -356,7 +356,7 @@ fn not_replicating(topology: Topology<'_>, server: &Server, watch: &Watch) -> Op
 }
 
 /// Returns a session that holds up an eviction.
-fn unkillable(seen: &Observation) -> Option<&Session> {
+fn unkillable(seen: &Observation) -> Option<&ClientSession> {
     let mut sessions = seen.sessions.iter().flatten();
     sessions.find(|one| seen.is_on("offline_mode") && !one.is_killed && one.may_be_committing)
 }
@@ -381,7 +381,9 @@ pub(crate) fn fence_error(watch: &Watch) -> String {
                 full."
             .to_owned();
     }
-    if let Some(Session { id, client, .. }) = watch.current().and_then(|seen| unkillable(seen)) {
+    if let Some(ClientSession { id, client, .. }) =
+        watch.current().and_then(|seen| unkillable(seen))
+    {
         return format!(
             "session {id} ({client}) may be committing, and kingbus needs SYSTEM_USER to end it. Run KILL \
              {id} as an administrator."

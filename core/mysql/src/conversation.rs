@@ -19,10 +19,9 @@ use crate::QuestionError;
 use crate::action::{Action, Dialect, StoreAccount};
 use crate::observation::Observation;
 use crate::questions::{Details, LOCK, Question, RESCUE_LOCK};
+use crate::session::rejection_text;
 use crate::{printable, without_literals};
 
-/// `ER_PARSE_ERROR`, whose message quotes the statement.
-const PARSE_ERROR: u16 = 1064;
 /// The session to kill has already ended, or belongs to an account with `SYSTEM_USER`. The observation shows
 /// which sessions are left.
 const NOT_KILLED: [u16; 2] = [1094, 1095];
@@ -257,10 +256,7 @@ impl Conversation {
     }
 
     fn reject(&mut self, statement: &str, code: u16, message: &str) {
-        let message = match code {
-            PARSE_ERROR => "syntax error".to_owned(),
-            _ => printable(message.trim_end_matches('.')),
-        };
+        let message = rejection_text(code, message.trim_end_matches('.'));
         let statement = without_literals(statement);
         let text = format!("`{statement}` failed with error {code}: {message}");
         self.error = Some(ChangeError::Rejected { code, text });

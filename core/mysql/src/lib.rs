@@ -1,25 +1,30 @@
 //! Builds the SQL that observes and changes a MySQL server, and parses the replies. The shell only
 //! carries statements and results.
+//!
+//! A node visits a server in a [`Conversation`], which never blocks. A command uses a [`Session`].
 
 #![forbid(unsafe_code)]
 
 mod action;
 mod conversation;
+mod gtid_wait;
 mod observation;
 mod privileges;
 mod questions;
 mod rows;
+mod session;
 
 pub use action::{Action, Dialect, StoreAccount, Threads};
 pub use conversation::{Change, ChangeError, Conversation, Next, Unobserved, Visit, VisitResult};
+pub use gtid_wait::GtidWait;
 pub use observation::{
-    Channel, FOREVER_MS, Group, Lock, ObjectName, Observation, OpenWrites, Session, Subject,
+    Channel, ClientSession, FOREVER_MS, Group, Lock, ObjectName, Observation, OpenWrites, Subject,
 };
 pub use observation::{ENABLED, REPLICA_ENABLED, TIMEOUT, WAIT_NO_REPLICA, WAIT_POINT};
 pub use privileges::Privilege;
 pub use questions::SESSIONS_MAX;
-pub use questions::{Details, FIXED_CLOCK_S, OBJECTS, Question, QuestionError, RDS_RETENTION};
-pub use rows::object_name;
+pub use questions::{Details, FIXED_CLOCK_S, Question, QuestionError, RDS_RETENTION};
+pub use session::{Io, Reader, Session, SessionError, is_user_database, on, require};
 
 /// `ER_LOCK_WAIT_TIMEOUT`.
 pub const LOCK_WAIT_TIMEOUT: u16 = 1205;

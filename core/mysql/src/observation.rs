@@ -68,7 +68,7 @@ pub struct Observation {
     pub enabled_events: Vec<String>,
     pub group: Option<Group>,
     /// The client sessions, oldest work first, if they were requested and the account may see them.
-    pub sessions: Option<Vec<Session>>,
+    pub sessions: Option<Vec<ClientSession>>,
     /// `None` unless they were requested and could be counted.
     pub open_writes: Option<OpenWrites>,
     /// A lock that another session was found to hold.
@@ -175,7 +175,7 @@ pub struct Group {
 
 /// A client session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Session {
+pub struct ClientSession {
     pub id: u64,
     /// `user@host`.
     pub client: String,
@@ -389,7 +389,7 @@ impl Observation {
     }
 
     /// Returns the oldest write that has been running for at least `seconds`.
-    pub fn long_write(&self, seconds: u64) -> Option<&Session> {
+    pub fn long_write(&self, seconds: u64) -> Option<&ClientSession> {
         let sessions = self.sessions.iter().flatten();
         sessions
             .filter(|one| one.writing_s >= Some(seconds))
@@ -425,7 +425,7 @@ impl std::fmt::Display for ObjectName {
     }
 }
 
-impl std::fmt::Display for Session {
+impl std::fmt::Display for ClientSession {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let (id, client, seconds) = (self.id, &self.client, self.writing_s.unwrap_or(0));
         write!(

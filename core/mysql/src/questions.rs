@@ -8,6 +8,7 @@ use serde::Serialize;
 use crate::observation::{Channel, Group, Lock, Observation, Subject};
 use crate::privileges::{Privilege, parse_grant};
 use crate::rows::{channel, modern, named, object_name, open_writes, options, pairs, session};
+use crate::session::is_user_database;
 use crate::{LOCK_WAIT_TIMEOUT, printable};
 
 /// The user-level lock that a session holds for as long as it may change the server.
@@ -83,12 +84,6 @@ const ENABLED_EVENTS: &str = "SELECT CONCAT(EVENT_SCHEMA, '.', EVENT_NAME) FROM 
 const EVENTS: &str = "SELECT CONCAT(EVENT_SCHEMA, '.', EVENT_NAME) FROM information_schema.events \
     WHERE STATUS IN ('SLAVESIDE_DISABLED', 'REPLICA_SIDE_DISABLED') LIMIT 5";
 
-/// Lists all databases and tables. Reading only names opens no table. A name that starts with `#` is a
-/// stray directory or belongs to a running `ALTER TABLE`.
-pub const OBJECTS: &str = "SELECT SCHEMA_NAME, '' FROM information_schema.schemata \
-    WHERE SCHEMA_NAME NOT LIKE '#%' AND SCHEMA_NAME NOT IN ('mysql', 'sys', 'performance_schema') \
-    UNION ALL SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.tables WHERE TABLE_NAME NOT LIKE '#%' \
-    AND TABLE_SCHEMA NOT IN ('mysql', 'sys', 'performance_schema', 'information_schema')";
 const OBJECTS_MAX: usize = 20_000;
 
 pub const SESSIONS_MAX: usize = 200;
@@ -272,7 +267,7 @@ impl Question {
             Question::Tables => {
                 return details
                     .tables
-                    .then(|| format!("{OBJECTS} LIMIT {OBJECTS_MAX}"));
+                    .then(|| format!("{} LIMIT {OBJECTS_MAX}", objects_query()));
             }
             Question::Grants => "SHOW GRANTS",
             Question::Events => EVENTS,
@@ -504,6 +499,18 @@ impl Question {
         }
         Some(())
     }
+}
+
+/// Lists the users' databases and tables. Reading only names opens no table. A name that starts with `#` is
+/// a stray directory or belongs to a running `ALTER TABLE`.
+pub(crate) fn objects_query() -> String {
+    format!(
+        "SELECT SCHEMA_NAME, '' FROM information_schema.schemata WHERE SCHEMA_NAME NOT LIKE '#%' AND {} \
+         UNION ALL SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.tables \
+         WHERE TABLE_NAME NOT LIKE '#%' AND {}",
+        is_user_database("SCHEMA_NAME"),
+        is_user_database("TABLE_SCHEMA")
+    )
 }
 
 fn identity(variable: &str) -> String {

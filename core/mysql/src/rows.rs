@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use kingbus_binlog::gtid::{GtidSet, Uuid};
 
 use crate::action::{CONNECT_RETRY, RETRY_COUNT};
-use crate::observation::{Channel, ObjectName, OpenWrites, Session};
+use crate::observation::{Channel, ClientSession, ObjectName, OpenWrites};
 use crate::{printable, without_literals};
 
 /// `ER_ACCESS_DENIED_ERROR`, as a channel's status shows it.
@@ -118,8 +118,8 @@ pub(crate) fn channel(row: &NamedRow<'_>) -> Option<Channel> {
     Some(channel)
 }
 
-/// Parses a row of [`OBJECTS`](crate::OBJECTS).
-pub fn object_name(row: &[String]) -> Option<ObjectName> {
+/// Parses a row of [`objects_query`](crate::questions::objects_query).
+pub(crate) fn object_name(row: &[String]) -> Option<ObjectName> {
     let [database, table] = row else {
         return None;
     };
@@ -129,7 +129,7 @@ pub fn object_name(row: &[String]) -> Option<ObjectName> {
     })
 }
 
-pub(crate) fn session(row: &[String]) -> Option<Session> {
+pub(crate) fn session(row: &[String]) -> Option<ClientSession> {
     let [
         id,
         user,
@@ -149,7 +149,7 @@ pub(crate) fn session(row: &[String]) -> Option<Session> {
     let has_written = !matches!(rows_modified.as_str(), "" | "0");
     let statement_s = time.parse().ok().filter(|_| is_write);
     let transaction_s = transaction_s.parse().ok().filter(|_| has_written);
-    Some(Session {
+    Some(ClientSession {
         id: id.parse().ok()?,
         client: printable(&format!("{user}@{host}")),
         is_killed: command == "Killed",

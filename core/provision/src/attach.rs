@@ -1,14 +1,13 @@
 //! Plans moving a replica behind the cluster.
 
 use kingbus_log::state::failover_state::Server;
-use kingbus_mysql::{Privilege, printable};
+use kingbus_mysql::{Privilege, SessionError, on, printable};
 
 use crate::channel::{Ca, ChannelSettings, Redirect};
 use crate::error::{Error, Problem};
 use crate::inspection::{CHANNEL, Inspection, gtids};
 use crate::plan::Plan;
 use crate::rebuild::marker;
-use crate::session::on;
 use crate::settings;
 use crate::waits::Condition;
 use crate::world::{Task, World};
@@ -200,7 +199,7 @@ pub(crate) fn require_replication_privileges(target: &Inspection) -> Result<(), 
     if missing.is_empty() {
         return Ok(());
     }
-    Err(target.problem(Problem::Privileges(missing.join(", "))))
+    Err(SessionError::privileges(&target.server, &missing).into())
 }
 
 /// The binlog may not reach back to the creation of the source's tables, even if nothing was purged: GTIDs

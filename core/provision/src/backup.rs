@@ -3,14 +3,13 @@
 use kingbus_api::failover::CheckCode;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::failover_state::Server;
-use kingbus_mysql::Observation;
+use kingbus_mysql::{Observation, on, require};
 use kingbus_source::Release;
 
 use crate::error::{Error, Problem};
 use crate::history::History;
 use crate::inspection::{gtids, refuse_node};
 use crate::rebuild::{Tools, dump, marker, other_engine_table, safety};
-use crate::session::{on, require};
 use crate::waits::POLL_MS;
 use crate::world::World;
 

@@ -2,11 +2,10 @@
 
 use kingbus_base::sql::string_without_escapes as quoted;
 use kingbus_log::state::failover_state::Server;
-use kingbus_mysql::{Action, Channel, Observation, StoreAccount, Threads};
+use kingbus_mysql::{Action, Channel, Observation, StoreAccount, Threads, on};
 
 use crate::error::Error;
 use crate::plan::{Plan, Statement, statements_of};
-use crate::session::on;
 use crate::settings;
 use crate::world::{Login, World, bare_host};
 

@@ -2,20 +2,16 @@
 
 use kingbus_binlog::Flavor;
 use kingbus_log::state::failover_state::Server;
+use kingbus_mysql::SessionError;
 
 /// Why a procedure cannot continue.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// A connection, a request to the cluster, a file or a tool has failed.
+    /// A request to the cluster, a file or a tool has failed.
     #[error("{0}")]
     Io(String),
-    #[error("{server}: `{shown}` failed with error {code}: {message}")]
-    Statement {
-        server: Server,
-        shown: String,
-        code: u16,
-        message: String,
-    },
+    #[error(transparent)]
+    Session(#[from] SessionError),
     #[error("{server} {problem}")]
     Server {
         server: Server,
@@ -48,14 +44,6 @@ pub enum Error {
 /// What is wrong with a server. Each text follows its address.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Problem {
-    #[error("cannot be examined: {0}.")]
-    Unreadable(String),
-    #[error(
-        "is being changed by another kingbus command. Wait for that, or KILL its session {0} there."
-    )]
-    Locked(String),
-    #[error("does not give this account the privileges {0}. Grant them, or choose another --user.")]
-    Privileges(String),
     #[error("still needs this step, although it has run: {0}. Something else may have undone it.")]
     Undone(String),
     #[error("runs {own}, but the source runs {source_flavor}.")]

@@ -2,11 +2,10 @@
 
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::failover_state::Server;
-use kingbus_mysql::{Channel, Observation, printable};
+use kingbus_mysql::{Channel, Observation, on, printable};
 
 use crate::error::{Error, Problem};
 use crate::history::History;
-use crate::session::on;
 use crate::world::{Cluster, World, address, bare_host};
 
 /// A server, and what it is compared with. MariaDB's positions are resolved to GTID sets.

@@ -20,7 +20,6 @@ mod plan;
 mod prepare;
 mod rebuild;
 mod semi_sync;
-mod session;
 mod settings;
 mod waits;
 mod world;
@@ -33,8 +32,7 @@ pub use self::inspection::candidate_address;
 pub use self::plan::{Plan, Step};
 pub use self::prepare::{Account, Prepare};
 pub use self::rebuild::{DeferredGtids, Dump, Method, Rebuild, Salvage, SalvageReader, Tools};
-pub use self::session::SESSION;
-pub use self::world::{Cluster, Login, Task, World};
+pub use self::world::{Cluster, Login, SESSION, Task, World};
 
 /// A change to one or more servers.
 pub enum Procedure {

@@ -3,16 +3,12 @@
 use std::collections::BTreeSet;
 
 use kingbus_log::state::failover_state::Server;
-use kingbus_mysql::{Action, Dialect, StoreAccount};
+use kingbus_mysql::{Action, Dialect, StoreAccount, on};
 
-use crate::error::{Error, Problem};
+use crate::error::Error;
 use crate::rebuild::clone;
-use crate::session::on;
 use crate::waits::Condition;
 use crate::world::{Task, World};
-
-/// The user-level lock that a procedure holds on each server that it changes.
-const LOCK: &str = "kingbus_provision";
 
 /// What a plan shows in place of a password.
 pub(crate) const HIDDEN: &str = "...";
@@ -161,13 +157,7 @@ impl Plan {
     pub(crate) fn lock(&self, world: &mut dyn World) -> Result<(), Error> {
         let servers: BTreeSet<&Server> = self.steps.iter().map(|step| &step.server).collect();
         for server in servers {
-            let query = format!("SELECT GET_LOCK('{LOCK}', 5), IS_USED_LOCK('{LOCK}')");
-            match on(world, server).rows(&query)?.concat().as_slice() {
-                [is_taken, _] if is_taken == "1" => {}
-                other => {
-                    return Err(Problem::Locked(other[1.min(other.len())..].concat()).of(server));
-                }
-            }
+            on(world, server).lock()?;
         }
         Ok(())
     }
@@ -209,7 +199,7 @@ impl Step {
                     .iter()
                     .try_for_each(|statement| execute(&statement.sql));
                 let cleaned = cleanup.iter().try_for_each(execute);
-                result.and(cleaned)
+                Ok(result.and(cleaned)?)
             }
             Work::Clone(statement) => clone::run(world, server, &statement.sql),
             Work::Wait(condition) => condition.wait(world, server),

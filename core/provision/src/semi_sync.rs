@@ -2,12 +2,11 @@
 
 use kingbus_log::state::failover_state::Server;
 use kingbus_log::state::intents::SemiSyncSettings;
-use kingbus_mysql::{Action, FOREVER_MS, Observation, Privilege};
+use kingbus_mysql::{Action, FOREVER_MS, Observation, Privilege, on};
 
 use crate::error::{Error, Problem};
 use crate::inspection::steady_cluster;
 use crate::plan::{Plan, statements_of};
-use crate::session::on;
 use crate::settings;
 use crate::world::World;
 

@@ -4,14 +4,13 @@ use std::collections::BTreeSet;
 
 use kingbus_binlog::gtid::{GtidSet, Uuid};
 use kingbus_log::state::failover_state::Server;
-use kingbus_mysql::{ObjectName, printable};
+use kingbus_mysql::{GtidWait, ObjectName, on, printable};
 
 use crate::error::{Error, Problem};
 use crate::inspection::Inspection;
 use crate::prepare::switch;
 use crate::prepare::topology::Topology;
 use crate::rebuild::{clone, dump, safety};
-use crate::session::on;
 use crate::world::World;
 
 /// How a replica reports a failed TLS handshake. MySQL 5.7 has only the number of its client library's
@@ -150,7 +149,8 @@ fn connected(
 
 /// Waits until the server has applied `wanted`. A delayed replica is not expected to.
 fn caught_up(world: &mut dyn World, server: &Server, wanted: &GtidSet) -> Result<(), Error> {
-    let (mut missing_before, mut stalled_ms) = (0, 0);
+    let uuid = on(world, server).identify()?.uuid;
+    let mut wait = GtidWait::new(uuid, wanted.clone(), STALL_MS_MAX, world.now_ms());
     loop {
         let target = Inspection::of(world, server)?;
         let channel = target
@@ -166,19 +166,13 @@ fn caught_up(world: &mut dyn World, server: &Server, wanted: &GtidSet) -> Result
         if !channel.receiver {
             return Err(Problem::Receiver(cause(&channel.receiver_error)).of(server));
         }
-        let missing = wanted.minus(&target.seen.executed).count();
-        if missing == 0 || channel.delay_s > 0 {
+        if wait.update(&target.seen.executed, world.now_ms()) || channel.delay_s > 0 {
             return Ok(());
         }
-        stalled_ms = if missing == missing_before {
-            stalled_ms + 1_000
-        } else {
-            0
-        };
-        if stalled_ms >= STALL_MS_MAX {
+        if wait.is_stalled(world.now_ms()) {
             return Err(Problem::Stalled(STALL_MS_MAX / 1_000).of(server));
         }
-        missing_before = missing;
+        let missing = wait.missing().count();
         world.progress(&format!("{missing} transaction(s) to apply"));
         world.sleep(1_000);
     }

@@ -4,19 +4,21 @@ use kingbus_api::failover::{CandidateStatus, CheckCode};
 use kingbus_binlog::Flavor;
 use kingbus_binlog::gtid::{GtidSet, Uuid};
 use kingbus_log::state::failover_state::Server;
+use kingbus_mysql::Io;
 use kingbus_source::Reply;
 
 use crate::error::Error;
 use crate::rebuild::{Dump, Salvage, Tools};
 
-/// The servers, the cluster and the clock. The shell implements it with sockets, and the tests with a model.
-/// A call that fails may still have taken effect.
-pub trait World {
-    /// Executes a statement in the session with this server. If there is none, or it was lost, this logs in
-    /// and executes [`SESSION`](crate::SESSION) first.
-    fn query(&mut self, server: &Server, statement: &str) -> Result<Reply, Error>;
+/// Sets up a new session. It stays idle while a dump is loaded. A statement that waits for a lock makes the
+/// application's statements queue behind it.
+pub const SESSION: &str =
+    "SET SESSION sql_mode = 'NO_BACKSLASH_ESCAPES', wait_timeout = 604800, lock_wait_timeout = 10";
 
-    /// Like [`query`](Self::query), for a statement that can take days. Meanwhile, it reports the value of
+/// The cluster and the tools, beside the servers, whose sessions start with [`SESSION`]. A call that fails
+/// may still have taken effect.
+pub trait World: Io {
+    /// Like [`query`](Io::query), for a statement that can take days. Meanwhile, it reports the value of
     /// the query `progress` from a second session.
     fn query_long(
         &mut self,
@@ -35,13 +37,8 @@ pub trait World {
 
     fn perform(&mut self, server: &Server, task: &Task) -> Result<(), Error>;
 
-    fn sleep(&mut self, ms: u64);
-
     /// Tells the operator that a step starts.
     fn announce(&mut self, step: &str);
-
-    /// Tells the operator how the current step is going.
-    fn progress(&mut self, text: &str);
 }
 
 /// Work on a server that is not SQL.

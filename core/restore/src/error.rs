@@ -1,15 +1,13 @@
 //! Defines the errors of a point-in-time recovery.
 
 use kingbus_binlog::Flavor;
-use kingbus_mysql::QuestionError;
+use kingbus_mysql::SessionError;
 
 /// Why a restore cannot start, or has failed.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
-    #[error("{0}")]
-    Connection(Box<dyn std::error::Error + Send + Sync>),
     #[error(transparent)]
-    Question(#[from] QuestionError),
+    Session(#[from] SessionError),
     #[error(
         "An interrupted restore had another target. To resume it, use --through {earlier}. To give it \
          up, run STOP {replica}; RESET {replica} ALL; on the server."
@@ -55,14 +53,4 @@ pub enum RestoreError {
     NoTable(String),
     #[error("The server has sent a malformed row.")]
     MalformedRow,
-    #[error("Another `kingbus restore` is running on this server.")]
-    Locked,
-    #[error("The server cannot parse `{shown}`.")]
-    Syntax { shown: String },
-    #[error("`{shown}` failed with error {code}: {message}")]
-    Statement {
-        shown: String,
-        code: u16,
-        message: String,
-    },
 }

@@ -34,7 +34,7 @@ pub use self::guards::{arrival_guard, guards};
 pub use self::run::{
     Outcome, Restore, Settings, check, check_channels, keep_replicating, stop_replicating,
 };
-pub use self::server::{Connection, Server};
+pub use self::server::{SESSION, Server};
 pub use self::watch::Progress;
 
 /// The state to reach, and the binlog that leads there.

@@ -3,7 +3,7 @@
 //! The GTIDs are set last, so that no later restore accepts a server whose load was interrupted.
 
 use kingbus_binlog::gtid::GtidSet;
-use kingbus_mysql::printable;
+use kingbus_mysql::{is_user_database, printable};
 use kingbus_source::Release;
 
 use crate::checks::{channel_blockers, identity_blocker, refuse, server_blockers};
@@ -28,12 +28,6 @@ const PRIVILEGES: [&str; 14] = [
     "SUPER",
 ];
 
-const ANY_TABLE: &str = "SELECT CONCAT(TABLE_SCHEMA, '.', TABLE_NAME) FROM information_schema.tables \
-    WHERE TABLE_SCHEMA NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema') LIMIT 1";
-
-const ANY_REPLICA: &str =
-    "SELECT HOST FROM information_schema.processlist WHERE COMMAND LIKE 'Binlog Dump%' LIMIT 1";
-
 /// The session is idle during the load.
 const SESSION: &str = "SET SESSION wait_timeout = 2592000, sql_log_bin = 0";
 
@@ -57,17 +51,21 @@ pub fn check_empty(
     server.lock()?;
     refuse(Vec::from_iter(identity_blocker(&server.seen, target)))?;
     let mut all = channel_blockers(server);
-    if let Some(table) = server.value(ANY_TABLE)? {
+    let any_table = format!(
+        "SELECT CONCAT(TABLE_SCHEMA, '.', TABLE_NAME) FROM information_schema.tables WHERE {} LIMIT 1",
+        is_user_database("TABLE_SCHEMA")
+    );
+    if let Some(table) = server.value(&any_table)? {
         all.push(format!(
             "The server has tables, such as {}. Use an empty one. If it has a loaded backup, omit \
              --from-backup to roll that forward.",
             printable(&table)
         ));
     }
-    if let Some(replica) = server.value(ANY_REPLICA)? {
+    if let Some(replica) = server.session().readers()?.first() {
         all.push(format!(
             "{} reads the server's binlog. Use a server that is not in service.",
-            printable(&replica)
+            printable(&replica.host)
         ));
     }
     let seen = &server.seen;

@@ -15,6 +15,8 @@ use crate::watch::{Failure, Progress, Watch};
 /// MySQL 5.7 cannot apply an event that is larger than its workers' queue, 16 MiB by default.
 const WORKER_QUEUE_BYTES: u64 = 1 << 30;
 
+const POLL_MS: u64 = 200;
+
 /// `ER_SPECIFIC_ACCESS_DENIED_ERROR`.
 const MISSING_PRIVILEGE: u16 = 1227;
 
@@ -121,7 +123,7 @@ impl<'a> Restore<'a> {
         let mut expected = local_gtids(&server.seen, target);
         expected.union(&target.expected);
         let mut restore = Restore {
-            watch: Watch::new(expected.minus(&server.seen.executed)),
+            watch: Watch::new(server.seen.uuid, expected.minus(&server.seen.executed)),
             server,
             settings: settings.clone(),
             expected,
@@ -137,8 +139,18 @@ impl<'a> Restore<'a> {
         Ok(restore)
     }
 
+    /// Waits until the server has reached the target.
+    pub fn follow(&mut self, mut report: impl FnMut(Progress)) -> Result<(), RestoreError> {
+        let began_ms = self.server.io.now_ms();
+        while let Some(progress) = self.poll(self.server.io.now_ms() - began_ms)? {
+            report(progress);
+            self.server.io.sleep(POLL_MS);
+        }
+        Ok(())
+    }
+
     /// Looks at the server `now_ms` after the start. Returns `None` once it has reached the target.
-    pub fn poll(&mut self, now_ms: u64) -> Result<Option<Progress>, RestoreError> {
+    fn poll(&mut self, now_ms: u64) -> Result<Option<Progress>, RestoreError> {
         self.server.refresh()?;
         let failure =
             match self
@@ -204,10 +216,9 @@ impl<'a> Restore<'a> {
         if !seen.is_on("userstat") {
             match self.server.set("userstat", "ON") {
                 Ok(()) => self.changed.push(("userstat", "OFF".to_owned())),
-                Err(RestoreError::Statement {
-                    code: MISSING_PRIVILEGE,
-                    ..
-                }) => return Ok(()),
+                Err(RestoreError::Session(error)) if error.code() == Some(MISSING_PRIVILEGE) => {
+                    return Ok(());
+                }
                 Err(error) => return Err(error),
             }
         }

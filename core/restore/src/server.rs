@@ -5,24 +5,17 @@ use std::collections::BTreeSet;
 use kingbus_api::dump::split_until;
 use kingbus_binlog::Flavor;
 use kingbus_binlog::gtid::GtidSet;
-use kingbus_mysql::{
-    Action, Channel, Details, Observation, Question, StoreAccount, printable, without_literals,
-};
+use kingbus_log::state::failover_state;
+use kingbus_mysql::{Action, Channel, Io, Observation, Session, StoreAccount, on, printable};
 use kingbus_source::{Release, Reply};
 
 use crate::error::RestoreError;
 use crate::filters::{Filters, wild_ignore_statement};
 
-/// A session that executes one statement at a time. An error means that the connection is lost.
-pub type Connection<'a> = &'a mut dyn FnMut(&str) -> Result<Reply, RestoreError>;
+/// Sets up a new session. `wait_timeout` releases the lock of a client that has vanished.
+pub const SESSION: &str = "SET SESSION wait_timeout = 60, sql_mode = 'NO_BACKSLASH_ESCAPES'";
 
-/// `wait_timeout` releases the lock of a client that has vanished.
-const SESSION: &str = "SET SESSION  wait_timeout = 60, sql_mode = 'NO_BACKSLASH_ESCAPES'";
-
-/// Unlike tables, all schemas and events are visible with the global EVENT privilege.
-const ANY_SCHEMA: &str = "SELECT SCHEMA_NAME FROM information_schema.schemata WHERE SCHEMA_NAME NOT IN \
-    ('mysql', 'sys', 'information_schema', 'performance_schema') LIMIT 1";
-
+/// Unlike tables, all databases and events are visible with the global EVENT privilege.
 const ANY_EVENT: &str = "SELECT CONCAT(EVENT_SCHEMA, '.', EVENT_NAME) FROM information_schema.events \
     WHERE STATUS = 'ENABLED' LIMIT 1";
 
@@ -31,21 +24,16 @@ const WORKER_ERROR: &str = "SELECT LAST_ERROR_MESSAGE FROM \
     performance_schema.replication_applier_status_by_worker WHERE LAST_ERROR_NUMBER <> 0 \
     ORDER BY LAST_ERROR_NUMBER = 3030, LAST_ERROR_TIMESTAMP LIMIT 1";
 
-/// Without a binlog, MariaDB refuses the usual query, and only replication leaves GTIDs.
-const GTIDS_WITHOUT_BINLOG: &str = "SELECT '', '', @@GLOBAL.gtid_slave_pos";
-
 /// Grows with each write or DDL of a client while `userstat` is on.
 const CLIENT_WRITES: &str = "SELECT COALESCE(SUM(UPDATE_COMMANDS + ROWS_INSERTED + ROWS_UPDATED + \
     ROWS_DELETED), 0) FROM information_schema.user_statistics WHERE USER <> '#mysql_system#'";
 
-/// `ER_PARSE_ERROR`, whose message quotes the statement and so perhaps a password.
-const PARSE_ERROR: u16 = 1064;
-
 /// A server and what was last seen of it.
 pub struct Server<'a> {
-    connection: Connection<'a>,
+    pub(crate) io: &'a mut dyn Io,
+    address: &'a failover_state::Server,
     stored: &'a GtidSet,
-    /// Whether this session keeps other restores out.
+    /// Whether this session has taken the lock.
     is_locked: bool,
     /// The default channel is this command's if it logs in with this name, although that has no target.
     pub(crate) own_user: Option<String>,
@@ -59,34 +47,33 @@ pub struct Server<'a> {
 }
 
 impl<'a> Server<'a> {
-    /// Reads the server's state. `stored` has the GTIDs of the cluster.
+    /// Reads the server's state. Its sessions must start with [`SESSION`]. `stored` has the GTIDs of the
+    /// cluster.
     pub fn inspect(
-        connection: Connection<'a>,
+        io: &'a mut dyn Io,
+        address: &'a failover_state::Server,
         stored: &'a GtidSet,
     ) -> Result<Server<'a>, RestoreError> {
+        let mut seen = on(io, address).identify()?;
+        let own = Flavor::of(&seen.version);
+        if let Some(other) = stored.flavor().filter(|flavor| *flavor != own) {
+            return Err(RestoreError::WrongFlavor { own, other });
+        }
+        on(io, address).read_settings(&mut seen)?;
         let mut server = Server {
-            connection,
+            io,
+            address,
             stored,
             is_locked: false,
             own_user: None,
-            seen: Observation::default(),
+            seen,
             logged: GtidSet::new(),
             filters: Filters::default(),
             has_databases: false,
             enabled_event: None,
         };
-        server.execute(SESSION)?;
-        server.ask(Question::Identity)?;
-        server.ask(Question::MariadbIdentity)?;
-        let own = Flavor::of(&server.seen.version);
-        if let Some(other) = stored.flavor().filter(|flavor| *flavor != own) {
-            return Err(RestoreError::WrongFlavor { own, other });
-        }
-        let variables = server.execute("SHOW GLOBAL VARIABLES")?;
-        Question::Variables.record(&mut server.seen, variables)?;
-        server.ask(Question::Grants)?;
         server.refresh()?;
-        server.has_databases = server.value(ANY_SCHEMA)?.is_some();
+        server.has_databases = !server.session().databases()?.is_empty();
         if server.seen.is_on("event_scheduler") {
             server.enabled_event = server.value(ANY_EVENT)?.map(|name| printable(&name));
         }
@@ -100,13 +87,8 @@ impl<'a> Server<'a> {
 
     /// Reads the channels and the GTIDs again.
     pub(crate) fn refresh(&mut self) -> Result<(), RestoreError> {
-        self.ask(Question::Channels)?;
-        if self.seen.is_on("log_bin") || !self.seen.is_mariadb() {
-            self.ask(Question::Gtids)?;
-        } else {
-            let gtids = self.execute(GTIDS_WITHOUT_BINLOG)?;
-            Question::Gtids.record(&mut self.seen, gtids)?;
-        }
+        let status = on(self.io, self.address).refresh(&mut self.seen)?;
+        self.filters = Filters::parse(&status);
         if self.seen.is_mariadb() {
             // Replication resumes at `gtid_slave_pos`, whatever the server's own binlog has.
             let state = std::mem::take(&mut self.seen.executed);
@@ -127,21 +109,11 @@ impl<'a> Server<'a> {
         })
     }
 
-    /// Takes the lock that a restore holds until its session ends, and reads the state again.
+    /// Takes the lock, which a lost session may have released, and reads the state again.
     pub(crate) fn lock(&mut self) -> Result<(), RestoreError> {
-        if self.is_locked {
-            return self.refresh();
-        }
-        match self
-            .value("SELECT GET_LOCK('kingbus_restore', 5)")?
-            .as_deref()
-        {
-            Some("1") => {
-                self.is_locked = true;
-                self.refresh()
-            }
-            _ => Err(RestoreError::Locked),
-        }
+        self.session().lock()?;
+        self.is_locked = true;
+        self.refresh()
     }
 
     /// Returns the error of an applier worker, which is more specific than the channel's.
@@ -210,41 +182,20 @@ impl<'a> Server<'a> {
         self.value(CLIENT_WRITES)
     }
 
-    fn ask(&mut self, question: Question) -> Result<(), RestoreError> {
-        let Some(sql) = question.sql(&self.seen, Details::default()) else {
-            return Ok(());
-        };
-        let reply = (self.connection)(&sql)?;
-        if question == Question::Channels {
-            self.filters = Filters::parse(&reply);
-        }
-        Ok(question.record(&mut self.seen, reply)?)
-    }
-
     pub(crate) fn value(&mut self, query: &str) -> Result<Option<String>, RestoreError> {
-        Ok(self.rows(query)?.into_iter().flatten().next())
+        Ok(self.session().value(query)?)
     }
 
     pub(crate) fn rows(&mut self, query: &str) -> Result<Vec<Vec<String>>, RestoreError> {
-        Ok(match self.execute(query)? {
-            Reply::Rows { rows, .. } => rows,
-            Reply::Done | Reply::Error { .. } => Vec::new(),
-        })
+        Ok(self.session().rows(query)?)
     }
 
     pub(crate) fn execute(&mut self, statement: &str) -> Result<Reply, RestoreError> {
-        let shown = without_literals(statement);
-        match (self.connection)(statement)? {
-            Reply::Error {
-                code: PARSE_ERROR, ..
-            } => Err(RestoreError::Syntax { shown }),
-            Reply::Error { code, message } => Err(RestoreError::Statement {
-                shown,
-                code,
-                message: printable(&message),
-            }),
-            reply => Ok(reply),
-        }
+        Ok(self.session().execute(statement)?)
+    }
+
+    pub(crate) fn session(&mut self) -> Session<'_> {
+        on(self.io, self.address)
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kingbus_api::schema::KnownTable;
-use kingbus_mysql::{Privilege, printable};
+use kingbus_mysql::{Privilege, is_user_database, printable};
 use kingbus_schema::{
     Ddl, DdlKind, Name, Statement, fold_case, is_system_database, service_tables,
 };
@@ -13,8 +13,8 @@ use crate::server::Server;
 
 const DATABASES: &str = "SELECT SCHEMA_NAME FROM information_schema.schemata";
 
-const COLUMNS: &str = "SELECT TABLE_SCHEMA, TABLE_NAME, COLUMN_NAME FROM information_schema.columns \
-    WHERE TABLE_SCHEMA NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')";
+const COLUMNS: &str =
+    "SELECT TABLE_SCHEMA, TABLE_NAME, COLUMN_NAME FROM information_schema.columns";
 
 /// The starts of the columns that a binlog has and `information_schema` may hide.
 const HIDDEN_COLUMNS: [&str; 5] = [
@@ -62,7 +62,8 @@ impl Tables {
         }
         let databases = server.rows(DATABASES)?.concat();
         let mut tables = BTreeMap::<Name, BTreeSet<String>>::new();
-        for row in server.rows(COLUMNS)? {
+        let query = format!("{COLUMNS} WHERE {}", is_user_database("TABLE_SCHEMA"));
+        for row in server.rows(&query)? {
             if let [database, table, column] = &row[..] {
                 let name = (fold_case(database), fold_case(table));
                 tables.entry(name).or_default().insert(fold_case(column));

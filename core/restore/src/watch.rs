@@ -1,7 +1,7 @@
 //! Follows the replication of a restore: measures its progress, and decides when it has failed.
 
-use kingbus_binlog::gtid::GtidSet;
-use kingbus_mysql::Channel;
+use kingbus_binlog::gtid::{GtidSet, Uuid};
+use kingbus_mysql::{Channel, GtidWait};
 
 /// How long the server may fail to reach the node, which may be restarting or electing a leader.
 const DISCONNECTED_MS_MAX: u64 = 60_000;
@@ -32,27 +32,21 @@ pub(crate) enum Failure {
 
 #[derive(Debug)]
 pub(crate) struct Watch {
-    /// The transactions to apply.
-    needed: GtidSet,
+    wait: GtidWait,
     /// When the channel was last connected, in milliseconds since the start.
     connected_ms: u64,
-    /// When the applier last had work.
-    busy_ms: u64,
-    applied: u64,
 }
 
 impl Watch {
-    pub(crate) fn new(needed: GtidSet) -> Watch {
+    pub(crate) fn new(server: Uuid, needed: GtidSet) -> Watch {
         Watch {
-            needed,
+            wait: GtidWait::new(server, needed, IDLE_MS_MAX, 0),
             connected_ms: 0,
-            busy_ms: 0,
-            applied: 0,
         }
     }
 
     pub(crate) fn total(&self) -> u64 {
-        self.needed.count()
+        self.wait.wanted().count()
     }
 
     /// Judges the server's state `now_ms` after the start. Returns `None` once it has everything.
@@ -62,8 +56,7 @@ impl Watch {
         channel: Option<&Channel>,
         now_ms: u64,
     ) -> Result<Option<Progress>, Failure> {
-        let left = self.needed.minus(executed);
-        if left.is_empty() {
+        if self.wait.update(executed, now_ms) {
             return Ok(None);
         }
         let channel = channel.ok_or(Failure::Stopped)?;
@@ -73,10 +66,11 @@ impl Watch {
                 .clone()
                 .map_or(Failure::Stopped, Failure::Applier));
         }
-        let (total, applied) = (self.total(), self.total() - left.count());
-        let is_busy = channel.retrieved.intersects(&left);
-        if is_busy || applied > self.applied {
-            (self.busy_ms, self.applied) = (now_ms, applied);
+        let left = self.wait.missing().count();
+        let (total, applied) = (self.total(), self.total() - left);
+        let is_busy = channel.retrieved.intersects(self.wait.missing());
+        if is_busy {
+            self.wait.extend(now_ms);
         }
         if channel.is_connected {
             self.connected_ms = now_ms;
@@ -85,7 +79,7 @@ impl Watch {
         if !is_busy {
             self.check_receiver(channel, now_ms)?;
         }
-        let left_ms = (u128::from(now_ms) * u128::from(left.count())).checked_div(applied.into());
+        let left_ms = (u128::from(now_ms) * u128::from(left)).checked_div(applied.into());
         Ok(Some(Progress {
             applied,
             total,
@@ -105,7 +99,7 @@ impl Watch {
             Err(Failure::Receiver(
                 error.unwrap_or_else(|| "no response".to_owned()),
             ))
-        } else if now_ms - self.busy_ms > IDLE_MS_MAX {
+        } else if self.wait.is_stalled(now_ms) {
             Err(Failure::Receiver(format!(
                 "no transaction in {} minutes",
                 IDLE_MS_MAX / 60_000
@@ -138,7 +132,7 @@ mod tests {
 
     #[test]
     fn time_left_follows_the_rate() {
-        let mut watch = Watch::new(gtids("11-110"));
+        let mut watch = Watch::new(Uuid::default(), gtids("11-110"));
         let mut at = |executed, ms| watch.assess(&gtids(executed), Some(&running("11-110")), ms);
         assert_eq!(at("1-10", 500).unwrap().unwrap().left_s, None);
         let progress = at("1-35", 10_000).unwrap().unwrap();
@@ -151,7 +145,7 @@ mod tests {
 
     #[test]
     fn long_transaction_is_awaited_but_an_idle_channel_is_not() {
-        let mut watch = Watch::new(gtids("1-9"));
+        let mut watch = Watch::new(Uuid::default(), gtids("1-9"));
         let hour_ms = 3_600_000;
         assert!(
             watch
@@ -174,11 +168,11 @@ mod tests {
 
     #[test]
     fn node_may_be_away_for_a_while_once_it_was_reached() {
-        let mut watch = Watch::new(gtids("1-9"));
+        let mut watch = Watch::new(Uuid::default(), gtids("1-9"));
         let away = Channel {
             is_connected: false,
             receiver_error: Some("error 2003".to_owned()),
-            source_uuid: Some(kingbus_binlog::gtid::Uuid([1; 16])),
+            source_uuid: Some(Uuid([1; 16])),
             ..running("1-5")
         };
         let never_connected = Channel {

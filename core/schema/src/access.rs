@@ -1,5 +1,6 @@
 //! Determines which table definitions the account on the source may read.
 
+use kingbus_api::schema::SYSTEM_DATABASES;
 use kingbus_base::sql;
 use kingbus_binlog::Flavor;
 use kingbus_binlog::gtid::Uuid;
@@ -23,7 +24,7 @@ const TABLE_PRIVILEGES: [&str; 11] = [
 
 /// Whether a database belongs to MySQL itself.
 pub fn is_system_database(name: &str) -> bool {
-    ["mysql", "sys", "performance_schema", "information_schema"].contains(&name)
+    SYSTEM_DATABASES.contains(&name)
 }
 
 /// A server, and the privileges of the account that is logged in to it.

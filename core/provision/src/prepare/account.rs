@@ -1,13 +1,12 @@
 //! Plans kingbus's account. It is created on the source, and reaches the replicas by replication.
 
 use kingbus_base::sql;
-use kingbus_mysql::{Observation, Privilege, Question, printable};
+use kingbus_mysql::{Observation, Privilege, Question, SessionError, on, printable};
 use kingbus_protocol::auth::{Password, Verifier};
 
 use super::topology::{Member, Topology};
 use crate::error::{Error, Problem};
 use crate::plan::{Plan, Statement};
-use crate::session::on;
 use crate::world::World;
 
 /// A replica reads the logged password hash in the SQL mode of this session, and the source has written it
@@ -44,7 +43,7 @@ impl Account {
             let mut account = self.without_privileges(seen, host);
             Question::Grants
                 .record(&mut account, grants)
-                .map_err(|error| Problem::Unreadable(error.to_string()).of(server))?;
+                .map_err(|error| SessionError::unreadable(server, error))?;
             accounts.push(account);
         }
         if hosts.is_empty() {

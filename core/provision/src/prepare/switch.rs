@@ -9,13 +9,12 @@
 
 use kingbus_base::sql::string_without_escapes as quoted;
 use kingbus_log::state::failover_state::Server;
-use kingbus_mysql::{Privilege, printable};
+use kingbus_mysql::{Privilege, SessionError, on, printable, require};
 
 use super::Prepare;
 use super::topology::{Member, Topology};
 use crate::error::{Error, Problem};
 use crate::plan::Plan;
-use crate::session::{on, require};
 use crate::settings::{self, is_before};
 use crate::waits::Condition;
 use crate::world::World;
@@ -142,7 +141,7 @@ pub(crate) fn watch(world: &mut dyn World, servers: &[Server], ms: u64) -> Resul
     for left_s in (0..=ms.div_ceil(1_000)).rev() {
         for server in servers {
             let counters = match on(world, server).rows(UNSAFE_STATEMENTS) {
-                Err(Error::Statement { .. }) => Vec::new(),
+                Err(SessionError::Rejected { .. }) => Vec::new(),
                 other => other?,
             };
             if counters.is_empty() {
@@ -179,7 +178,7 @@ pub(crate) fn drain(
         let end = on(world, &upstream.server).rows(status)?.concat();
         for (replica, channel) in topology.below(upstream) {
             let [file, position, ..] = end.as_slice() else {
-                return Err(Problem::Unreadable("it has no binlog".to_owned()).of(&upstream.server));
+                return Err(SessionError::unreadable(&upstream.server, "it has no binlog").into());
             };
             await_position(
                 world,

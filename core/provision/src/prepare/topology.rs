@@ -1,10 +1,9 @@
 //! Finds a source's replicas, and their replicas.
 
 use kingbus_log::state::failover_state::Server;
-use kingbus_mysql::{Channel, Observation};
+use kingbus_mysql::{Channel, Observation, Reader, on};
 
 use crate::error::{Error, Problem};
-use crate::session::{self, Reader, on};
 use crate::world::World;
 
 const MEMBERS_MAX: usize = 256;
@@ -76,7 +75,7 @@ impl Topology {
                 .count();
             if readers.len() > known {
                 let unknown = readers.len() - known;
-                let readers = session::describe(&readers);
+                let readers = Reader::list(&readers);
                 return Err(Problem::UnknownReaders { unknown, readers }.of(&member.server));
             }
         }

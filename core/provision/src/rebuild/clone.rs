@@ -2,14 +2,13 @@
 
 use kingbus_base::sql::{identifier, string_without_escapes as quoted};
 use kingbus_log::state::failover_state::Server;
-use kingbus_mysql::printable;
+use kingbus_mysql::{SessionError, on, printable, require};
 use kingbus_source::Reply;
 
 use super::{marker, other_engine_table};
 use crate::error::{Error, Problem};
 use crate::inspection::Inspection;
 use crate::plan::{Plan, Statement, Work};
-use crate::session::{on, rejection, require};
 use crate::settings;
 use crate::waits::Condition;
 use crate::world::{Login, World, bare_host};
@@ -141,7 +140,9 @@ pub(crate) fn run(world: &mut dyn World, server: &Server, statement: &str) -> Re
             ));
             Ok(())
         }
-        Ok(Reply::Error { code, message }) => Err(rejection(server, statement, code, &message)),
+        Ok(Reply::Error { code, message }) => {
+            Err(SessionError::rejected(server, statement, code, &message).into())
+        }
         Ok(Reply::Done | Reply::Rows { .. }) | Err(_) => Ok(()),
     }
 }

@@ -2,14 +2,13 @@
 
 use kingbus_base::sql::identifier;
 use kingbus_log::state::failover_state::Server;
-use kingbus_mysql::{Action, printable};
+use kingbus_mysql::{Action, is_user_database, on, printable, require};
 use kingbus_source::Release;
 
 use super::{marker, on_each_channel, other_engine_table, safety};
 use crate::error::{Error, Problem};
 use crate::inspection::Inspection;
 use crate::plan::Plan;
-use crate::session::{on, require};
 use crate::waits::Condition;
 use crate::world::{Task, World};
 
@@ -43,8 +42,7 @@ const ENABLED_EVENTS: &str = "SELECT EVENT_SCHEMA, EVENT_NAME, DEFINER FROM info
 /// A column with a fixed number of decimals is dumped exactly.
 const FLOAT_COLUMNS: &str = "SELECT TABLE_SCHEMA, TABLE_NAME, COLUMN_NAME FROM information_schema.columns \
     JOIN information_schema.tables USING (TABLE_SCHEMA, TABLE_NAME) WHERE DATA_TYPE = 'float' AND \
-    NUMERIC_SCALE IS NULL AND EXTRA NOT LIKE '%GENERATED' AND TABLE_TYPE <> 'VIEW' AND TABLE_SCHEMA NOT IN \
-    ('mysql', 'sys', 'information_schema', 'performance_schema')";
+    NUMERIC_SCALE IS NULL AND EXTRA NOT LIKE '%GENERATED' AND TABLE_TYPE <> 'VIEW'";
 
 /// The programs of one flavor on this machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -212,7 +210,8 @@ pub(crate) fn rounded_float(
     world: &mut dyn World,
     donor: &Server,
 ) -> Result<Option<String>, Error> {
-    for row in on(world, donor).rows(FLOAT_COLUMNS)? {
+    let query = format!("{FLOAT_COLUMNS} AND {}", is_user_database("TABLE_SCHEMA"));
+    for row in on(world, donor).rows(&query)? {
         let [database, table, column] = &row[..] else {
             continue;
         };

@@ -6,12 +6,12 @@
 
 use kingbus_base::sql::string_without_escapes as quoted;
 use kingbus_log::state::failover_state::Server;
+use kingbus_mysql::on;
 
 use super::clone;
 use crate::error::Error;
 use crate::inspection::Inspection;
 use crate::plan::Plan;
-use crate::session::on;
 use crate::settings;
 use crate::world::World;
 

@@ -18,7 +18,7 @@ mod salvage;
 use kingbus_api::failover::CheckCode;
 use kingbus_base::checksum::crc32c;
 use kingbus_log::state::failover_state::Server;
-use kingbus_mysql::{Action, Threads, printable};
+use kingbus_mysql::{Action, Threads, is_user_database, on, printable};
 
 pub use self::deferred_gtids::DeferredGtids;
 pub use self::dump::{Dump, Tools};
@@ -28,7 +28,6 @@ use crate::channel::Ca;
 use crate::error::{Error, Problem};
 use crate::inspection::{Inspection, gtids};
 use crate::plan::{Plan, statements_of};
-use crate::session::on;
 use crate::settings::{self, GTID_MODES};
 use crate::waits::Condition;
 use crate::world::{Login, Task, World};
@@ -320,9 +319,11 @@ pub(crate) fn other_engine_table(
     world: &mut dyn World,
     server: &Server,
 ) -> Result<Option<String>, Error> {
-    let query = "SELECT CONCAT(TABLE_SCHEMA, '.', TABLE_NAME, ' (', ENGINE, ')') \
-        FROM information_schema.tables WHERE ENGINE <> 'InnoDB' AND TABLE_SCHEMA NOT IN ('mysql', 'sys', \
-        'information_schema', 'performance_schema') ORDER BY 1 LIMIT 1";
-    let name = on(world, server).value(query)?;
+    let query = format!(
+        "SELECT CONCAT(TABLE_SCHEMA, '.', TABLE_NAME, ' (', ENGINE, ')') FROM information_schema.tables \
+         WHERE ENGINE <> 'InnoDB' AND {} ORDER BY 1 LIMIT 1",
+        is_user_database("TABLE_SCHEMA")
+    );
+    let name = on(world, server).value(&query)?;
     Ok(name.map(|name| printable(&name)))
 }

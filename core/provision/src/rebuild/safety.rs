@@ -1,13 +1,12 @@
 //! Decides whether a server's data may be erased.
 
 use kingbus_log::state::failover_state::Server;
-use kingbus_mysql::{Observation, printable};
+use kingbus_mysql::{Observation, Reader, SessionError, on, printable, require};
 
 use super::marker;
 use crate::attach::require_replication_privileges;
 use crate::error::{Error, Problem};
 use crate::inspection::Inspection;
-use crate::session::{self, on, require};
 use crate::world::World;
 
 /// Returns the server's databases, if all of them may be erased.
@@ -26,7 +25,7 @@ pub(super) fn check(
     )?;
     let readers = on(world, server).readers()?;
     if !readers.is_empty() {
-        return Err(target.problem(Problem::HasReaders(session::describe(&readers))));
+        return Err(target.problem(Problem::HasReaders(Reader::list(&readers))));
     }
     if let Some(channel) = target.other_channel() {
         let upstream = format!("{}:{}", channel.host, channel.port);
@@ -108,7 +107,7 @@ pub(crate) fn prepared_transactions(
     }
     let rows = on(world, server).rows("XA RECOVER CONVERT XID")?;
     let xids: Option<Vec<String>> = rows.iter().map(|row| xid(row)).collect();
-    xids.ok_or_else(|| Problem::Unreadable("XA RECOVER has a malformed row".to_owned()).of(server))
+    xids.ok_or_else(|| SessionError::unreadable(server, "XA RECOVER has a malformed row").into())
 }
 
 fn xid(row: &[String]) -> Option<String> {

@@ -5,13 +5,12 @@ use kingbus_base::sql::string_without_escapes as quoted;
 use kingbus_binlog::event::{Checksum, FormatDescription, GtidEvent, Header, MAGIC, kind, mariadb};
 use kingbus_binlog::gtid::{Gtid, GtidSet};
 use kingbus_log::state::failover_state::Server;
-use kingbus_mysql::printable;
+use kingbus_mysql::{SessionError, on, printable};
 use kingbus_protocol::packet::Inbound;
 
 use crate::error::{Error, Problem};
 use crate::history::History;
 use crate::inspection::{Inspection, gtids};
-use crate::session::on;
 use crate::world::World;
 
 /// The longest event that a server sends, with its packet's first byte.
@@ -123,8 +122,9 @@ fn gtids_before(world: &mut dyn World, server: &Server, file: &str) -> Result<Gt
         _ => None,
     });
     let text = list.unwrap_or_default().trim_matches(['[', ']']);
-    text.parse()
-        .map_err(|error| Problem::Unreadable(format!("{}: {error}", printable(file))).of(server))
+    text.parse().map_err(|error| {
+        SessionError::unreadable(server, format!("{}: {error}", printable(file))).into()
+    })
 }
 
 impl SalvageReader<'_> {

@@ -10,10 +10,10 @@ use kingbus_base::text::printable;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_compare::{Error, Side, World};
 use kingbus_log::state::failover_state::Server;
-use kingbus_schema::Name;
+use kingbus_mysql::{Io, SessionError};
 use kingbus_source::{Reply, RowReader};
 
-use super::connections::{Connection, Connections};
+use super::connections::{Connection, Connections, lost, now_ms};
 use super::provision_world::source_address;
 use crate::client::Client;
 use crate::status::fetch_status;
@@ -32,7 +32,6 @@ pub(crate) struct CompareWorld<'a> {
     /// The source, and the replica.
     connections: [&'a Connections; 2],
     links: [Link; 2],
-    started: Instant,
     shown: Instant,
 }
 
@@ -64,7 +63,6 @@ impl<'a> CompareWorld<'a> {
                 replica.clone(),
             ]
             .map(link),
-            started: Instant::now(),
             shown: Instant::now(),
         })
     }
@@ -97,9 +95,36 @@ impl<'a> CompareWorld<'a> {
     }
 }
 
+impl Io for CompareWorld<'_> {
+    fn query(&mut self, server: &Server, statement: &str) -> Result<Reply, SessionError> {
+        let side = if server == self.source() {
+            Side::Source
+        } else {
+            Side::Replica
+        };
+        self.start(side, |connection| Ok(connection.query(server, statement)?))
+            .map_err(lost)
+    }
+
+    fn now_ms(&self) -> u64 {
+        now_ms()
+    }
+
+    fn sleep(&mut self, ms: u64) {
+        std::thread::sleep(Duration::from_millis(ms));
+    }
+
+    fn progress(&mut self, text: &str) {
+        if self.shown.elapsed() >= PROGRESS_INTERVAL {
+            self.shown = Instant::now();
+            progress::show(&printable(text));
+        }
+    }
+}
+
 impl World for CompareWorld<'_> {
-    fn query(&mut self, side: Side, statement: &str) -> Result<Reply, Error> {
-        self.start(side, |connection| connection.query(statement))
+    fn server(&self, side: Side) -> Server {
+        self.links[side as usize].server.clone()
     }
 
     fn select(&mut self, side: Side, statement: &str) -> Result<(), Error> {
@@ -175,29 +200,11 @@ impl World for CompareWorld<'_> {
             .map_err(io)
     }
 
-    fn now_ms(&self) -> u64 {
-        self.started.elapsed().as_millis() as u64
-    }
-
-    fn sleep(&mut self, ms: u64) {
-        std::thread::sleep(Duration::from_millis(ms));
-    }
-
     fn report_lag(&mut self) {
         let replica = &self.links[Side::Replica as usize].server;
         progress::report(&format!(
             "Waiting for {replica} to catch up with the source."
         ));
-    }
-
-    fn progress(&mut self, (database, table): &Name, rows: u64, rows_estimated: u64) {
-        if self.shown.elapsed() >= PROGRESS_INTERVAL {
-            self.shown = Instant::now();
-            let total = rows.max(rows_estimated);
-            progress::show(&printable(&format!(
-                "{database}.{table}  {rows} of about {total} rows"
-            )));
-        }
     }
 }
 

@@ -1,11 +1,13 @@
 //! Opens blocking sessions with MySQL servers, all with one account.
 
 use std::rc::Rc;
-use std::time::Duration;
+use std::sync::LazyLock;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
 use kingbus_log::state::catalog::SourceDefinition;
 use kingbus_log::state::failover_state::Server;
+use kingbus_mysql::{Io, SessionError};
 use kingbus_platform::config::new_source::NewSource;
 use kingbus_platform::os;
 use kingbus_platform::secret::{Keys, Secret};
@@ -14,6 +16,8 @@ use kingbus_source::{Failure, Misconfiguration, Reply};
 use kingbus_sql_client::logins::Logins;
 use kingbus_sql_client::{Options, SqlClient};
 use tokio::runtime::Runtime;
+
+use crate::terminal::progress;
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -78,6 +82,15 @@ impl Connections {
             timeout,
             ..Options::default()
         };
+        self.open_with(server, options, setup)
+    }
+
+    pub(crate) fn open_with(
+        &self,
+        server: &Server,
+        options: Options<'_>,
+        setup: &[impl AsRef<str>],
+    ) -> Result<Connection> {
         let definition = self.definition(server)?;
         let client = self.runtime.block_on(async {
             let mut client =
@@ -115,10 +128,6 @@ impl Connection {
         self.runtime.clone().block_on(call(self.client()))
     }
 
-    pub(crate) fn query(&mut self, statement: &str) -> Result<Reply> {
-        Ok(self.run(async |client| client.query(statement).await)?)
-    }
-
     /// Sends a command whose response the caller takes from the client's input.
     pub(crate) fn send(&mut self, payload: &[u8]) -> Result<()> {
         Ok(self.run(async |client| client.send(payload).await)?)
@@ -133,10 +142,39 @@ impl Connection {
     }
 }
 
+/// It is the session with one server, and never logs in again.
+impl Io for Connection {
+    fn query(&mut self, _: &Server, statement: &str) -> Result<Reply, SessionError> {
+        self.run(async |client| client.query(statement).await)
+            .map_err(lost)
+    }
+
+    fn now_ms(&self) -> u64 {
+        now_ms()
+    }
+
+    fn sleep(&mut self, ms: u64) {
+        std::thread::sleep(Duration::from_millis(ms));
+    }
+
+    fn progress(&mut self, text: &str) {
+        progress::show(text);
+    }
+}
+
 impl Drop for Connection {
     fn drop(&mut self) {
         if let Some(client) = self.client.take() {
             self.runtime.block_on(client.close());
         }
     }
+}
+
+pub(super) fn lost(error: impl Into<anyhow::Error>) -> SessionError {
+    SessionError::Lost(format!("{:#}", error.into()))
+}
+
+pub(super) fn now_ms() -> u64 {
+    static START: LazyLock<Instant> = LazyLock::new(Instant::now);
+    START.elapsed().as_millis() as u64
 }

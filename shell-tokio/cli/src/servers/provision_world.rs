@@ -17,11 +17,12 @@ use kingbus_base::text::printable;
 use kingbus_binlog::Flavor;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::failover_state::Server;
+use kingbus_mysql::{Io, SessionError};
 use kingbus_platform::config::new_source::NewSource;
 use kingbus_provision::{Cluster, Error, Login, SESSION, Task, Tools, World};
 use kingbus_source::Reply;
 
-use super::connections::{Connection, Connections};
+use super::connections::{Connection, Connections, lost, now_ms};
 use super::{dump, salvage, server};
 use crate::client::Client;
 use crate::client::remote_files::RemoteFile;
@@ -196,17 +197,29 @@ impl ProvisionWorld {
     }
 }
 
-impl World for ProvisionWorld {
-    fn query(&mut self, server: &Server, statement: &str) -> Result<Reply, Error> {
-        let reply = self
-            .session(server)
-            .and_then(|session| session.query(statement));
+impl Io for ProvisionWorld {
+    fn query(&mut self, server: &Server, statement: &str) -> Result<Reply, SessionError> {
+        let reply = self.session(server).map_err(lost)?.query(server, statement);
         if reply.is_err() {
             self.sessions.remove(server);
         }
-        reply.map_err(io)
+        reply
     }
 
+    fn now_ms(&self) -> u64 {
+        now_ms()
+    }
+
+    fn sleep(&mut self, ms: u64) {
+        std::thread::sleep(Duration::from_millis(ms));
+    }
+
+    fn progress(&mut self, text: &str) {
+        progress::show(text);
+    }
+}
+
+impl World for ProvisionWorld {
     fn query_long(
         &mut self,
         server: &Server,
@@ -237,18 +250,10 @@ impl World for ProvisionWorld {
         self.run_task(server, task).map_err(io)
     }
 
-    fn sleep(&mut self, ms: u64) {
-        std::thread::sleep(Duration::from_millis(ms));
-    }
-
     fn announce(&mut self, step: &str) {
         progress::show("");
         // A closed pipe must not stop a procedure halfway.
         let _ = detail(&format!("{}\n", printable(step)));
-    }
-
-    fn progress(&mut self, text: &str) {
-        progress::show(text);
     }
 }
 

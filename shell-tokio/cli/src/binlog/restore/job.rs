@@ -4,7 +4,6 @@
 use std::io::{IsTerminal, stderr};
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, anyhow};
@@ -17,10 +16,11 @@ use kingbus_archive_storage::{BackupDownload, Bucket};
 use kingbus_base::version::Version;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::failover_state;
-use kingbus_restore::error::RestoreError;
 use kingbus_restore::load::{self, Load};
 use kingbus_restore::tables::{TableCheck, Tables};
-use kingbus_restore::{Outcome, Progress, Restore, Server, ServiceTables, Settings, Target};
+use kingbus_restore::{
+    Outcome, Progress, Restore, SESSION, Server, ServiceTables, Settings, Target,
+};
 use kingbus_source::Release;
 use kingbus_sql_client::Options;
 
@@ -33,8 +33,6 @@ use crate::servers::connections::{Connection, Connections};
 use crate::servers::dump::{Loader, find_tools};
 use crate::status::fetch_status;
 use crate::terminal::progress::{self, show};
-
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The interval between progress lines when they go to a file.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
@@ -61,7 +59,7 @@ pub(crate) struct Job<'a> {
 impl Access {
     pub(crate) fn connect(&self) -> Result<Connection> {
         self.connections
-            .open(&self.address, Options::default().timeout, &[] as &[&str])
+            .open(&self.address, Options::default().timeout, &[SESSION])
     }
 
     pub(crate) fn session<T>(&self, work: impl FnOnce(Server<'_>) -> Result<T>) -> Result<T> {
@@ -74,11 +72,7 @@ impl Access {
         work: impl FnOnce(Server<'_>) -> Result<T>,
     ) -> Result<T> {
         let stored = fetch_status(&self.client)?.status.executed;
-        let mut query = |statement: &str| {
-            let reply = connection.query(statement);
-            reply.map_err(|error| RestoreError::Connection(error.into()))
-        };
-        work(Server::inspect(&mut query, &stored)?)
+        work(Server::inspect(connection, &self.address, &stored)?)
     }
 
     /// Returns this machine's address as the server sees it.
@@ -296,32 +290,29 @@ fn service_tables_line(tables: &ServiceTables) -> String {
 
 /// Shows the progress until the server has reached the target.
 fn follow(restore: &mut Restore<'_>) -> Result<()> {
-    let (began, mut logged) = (Instant::now(), Instant::now());
-    loop {
-        let polled = restore.poll(began.elapsed().as_millis() as u64);
-        let Ok(Some(Progress {
-            applied,
-            total,
-            left_s,
-        })) = polled
-        else {
-            show("");
-            return polled.map(drop).map_err(anyhow::Error::from);
-        };
-        let percent = u128::from(applied) * 100 / u128::from(total);
-        let left = left_s.map(|seconds| format!(", about {} left", clock_time(seconds)));
-        let line = format!(
-            "{applied} of {total} transactions ({percent} %){}",
-            left.unwrap_or_default()
-        );
-        if stderr().is_terminal() {
-            show(&line);
-        } else if logged.elapsed() >= LOG_INTERVAL {
-            logged = Instant::now();
-            note(&line);
-        }
-        sleep(POLL_INTERVAL);
-    }
+    let mut logged = Instant::now();
+    let followed = restore.follow(
+        |Progress {
+             applied,
+             total,
+             left_s,
+         }| {
+            let percent = u128::from(applied) * 100 / u128::from(total);
+            let left = left_s.map(|seconds| format!(", about {} left", clock_time(seconds)));
+            let line = format!(
+                "{applied} of {total} transactions ({percent} %){}",
+                left.unwrap_or_default()
+            );
+            if stderr().is_terminal() {
+                show(&line);
+            } else if logged.elapsed() >= LOG_INTERVAL {
+                logged = Instant::now();
+                note(&line);
+            }
+        },
+    );
+    show("");
+    Ok(followed?)
 }
 
 /// Formats a duration as `H:MM:SS`.

@@ -32,6 +32,8 @@ use self::state_file::StateFile;
 use crate::client::node_args::NodeArgs;
 use crate::client::{Client, note};
 use crate::option_files::{prompt, secret};
+use crate::servers::connections::Connections;
+use crate::servers::server_at;
 use crate::servers::tls_args::TlsArgs;
 use crate::terminal::confirm::ConfirmArgs;
 use crate::terminal::progress;
@@ -145,8 +147,8 @@ impl UndoArgs {
         let saved = file.read(request)?;
         if has_waited && saved.is_none() {
             bail!(
-                "Another `kingbus undo` has just ended on this server. Unless it was the same undo, run this \
-                 command again."
+                "Another kingbus command has just ended on this server. Unless it was the same undo, run \
+                 this command again."
             );
         }
         let (plan, mut spool) = self.plan(
@@ -262,14 +264,12 @@ impl ServerArgs {
                 .map(|one| one.reveal().to_owned())
                 .unwrap_or_default(),
         );
-        Server::connect(NewSource {
-            host: Some(host),
-            port: self.port,
+        let connections = Connections::new(NewSource {
             user: Some(user),
             password,
             ..self.tls.settings()?
-        })
-        .map(Some)
+        })?;
+        Server::connect(&connections, server_at(&host, self.port)?).map(Some)
     }
 }
 
