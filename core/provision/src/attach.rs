@@ -5,12 +5,11 @@ use kingbus_mysql::{Privilege, SessionError, on, printable};
 
 use crate::channel::{Ca, ChannelSettings, Redirect};
 use crate::error::{Error, Problem};
-use crate::inspection::{CHANNEL, Inspection, gtids};
+use crate::history::gtids;
+use crate::inspection::{CHANNEL, Inspection};
 use crate::plan::Plan;
-use crate::rebuild::marker;
-use crate::settings;
-use crate::waits::Condition;
 use crate::world::{Task, World};
+use crate::{marker, settings, waits};
 
 /// Makes a server that has the source's data a replica of the nodes.
 pub struct Attach {
@@ -136,23 +135,20 @@ impl Attach {
         redirect.stop(plan);
         if seen.is_mariadb() {
             // A node refuses a position that it does not know yet.
-            plan.wait(
+            plan.call(
                 server,
                 "Wait until kingbus has its transactions",
-                Condition::Stored,
+                waits::stored,
             );
         }
         redirect.connect(world, plan)?;
-        let condition = Condition::Replicating {
-            channel: name.to_owned(),
-            upstream: cluster.identity(seen.release().flavor()),
-        };
-        plan.wait(server, "Wait until it has caught up", condition);
+        let upstream = cluster.identity(seen.release().flavor());
+        waits::plan_catch_up(plan, server, name, upstream);
         if current.is_none_or(|channel| channel.filters.is_empty() && channel.delay_s == 0) {
-            plan.wait(
+            plan.call(
                 server,
                 "Check that it has the source's tables",
-                Condition::HasTables,
+                waits::has_tables,
             );
         }
         Ok(())
@@ -171,7 +167,7 @@ impl Attach {
         } else if !self.as_candidate {
             return;
         }
-        plan.wait(server, "Check that it can be promoted", Condition::Ready);
+        plan.call(server, "Check that it can be promoted", waits::ready);
         let line = format!("{} = ON", seen.dialect().fence_variable());
         settings::note_option_file(plan, server, seen, &line);
     }

@@ -7,9 +7,11 @@ use kingbus_mysql::{Observation, on, require};
 use kingbus_source::Release;
 
 use crate::error::{Error, Problem};
-use crate::history::History;
-use crate::inspection::{gtids, refuse_node};
-use crate::rebuild::{Tools, dump, marker, other_engine_table, safety};
+use crate::history::{History, gtids};
+use crate::inspection::refuse_node;
+use crate::marker;
+use crate::rebuild::{dump, safety};
+use crate::tools::Tools;
 use crate::waits::POLL_MS;
 use crate::world::World;
 
@@ -105,7 +107,7 @@ impl Subject {
             ));
         }
         let mut warnings = Vec::new();
-        let locked_table = other_engine_table(world, server)?;
+        let locked_table = dump::other_engine_table(world, server)?;
         if let Some(table) = &locked_table {
             if seen.is_writable() && !allows_lock {
                 return refuse(format!(

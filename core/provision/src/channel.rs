@@ -218,3 +218,15 @@ impl Redirect<'_> {
         )
     }
 }
+
+/// Returns the statements of the same actions for each of a server's channels.
+pub(crate) fn on_each_channel(
+    seen: &Observation,
+    actions: impl Fn(String) -> Vec<Action>,
+) -> Vec<String> {
+    let channels = seen.channels.iter().flatten();
+    let actions: Vec<Action> = channels
+        .flat_map(|channel| actions(channel.name.clone()))
+        .collect();
+    statements_of(&actions, seen.dialect())
+}

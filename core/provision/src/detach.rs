@@ -5,9 +5,10 @@ use kingbus_log::state::failover_state::Server;
 use crate::attach::require_replication_privileges;
 use crate::channel::{ChannelSettings, Redirect};
 use crate::error::{Error, Problem};
-use crate::inspection::{Inspection, gtids};
+use crate::history::gtids;
+use crate::inspection::Inspection;
 use crate::plan::Plan;
-use crate::waits::Condition;
+use crate::waits;
 use crate::world::{Task, World};
 
 /// Makes a replica replicate directly from the source.
@@ -41,11 +42,7 @@ impl Detach {
         let mut plan = Plan::default();
         redirect.stop(&mut plan);
         redirect.connect(world, &mut plan)?;
-        let condition = Condition::Replicating {
-            channel: current.name.clone(),
-            upstream: source.uuid,
-        };
-        plan.wait(server, "Wait until it has caught up", condition);
+        waits::plan_catch_up(&mut plan, server, &current.name, source.uuid);
         if let Some(id) = seen.server_id() {
             plan.task(
                 server,

@@ -1,9 +1,9 @@
 //! Tells the stream's transactions from errant ones.
 
 use kingbus_binlog::gtid::{GtidSet, Uuid};
-use kingbus_mysql::Observation;
+use kingbus_mysql::{Observation, printable};
 
-use crate::world::Cluster;
+use crate::cluster::Cluster;
 
 /// The transactions of the stream, as far as the cluster and the source have them.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,4 +67,8 @@ impl History {
         }
         skipped.intersection(&self.known)
     }
+}
+
+pub(crate) fn gtids(set: &GtidSet) -> String {
+    printable(&set.to_string())
 }

@@ -2,11 +2,12 @@
 
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::failover_state::Server;
-use kingbus_mysql::{Channel, Observation, on, printable};
+use kingbus_mysql::{Channel, Observation, on};
 
+use crate::cluster::{Cluster, address};
 use crate::error::{Error, Problem};
 use crate::history::History;
-use crate::world::{Cluster, World, address, bare_host};
+use crate::world::{World, bare_host};
 
 /// A server, and what it is compared with. MariaDB's positions are resolved to GTID sets.
 pub(crate) struct Inspection {
@@ -184,8 +185,4 @@ pub(crate) fn refuse_node(world: &mut dyn World, server: &Server) -> Result<(), 
         Some(comment) if comment.starts_with("kingbus") => Err(Problem::IsNode.of(server)),
         Some(_) | None => Ok(()),
     }
-}
-
-pub(crate) fn gtids(set: &GtidSet) -> String {
-    printable(&set.to_string())
 }

@@ -1,7 +1,7 @@
 //! Brings MySQL servers into service with kingbus, and takes them out again.
 //!
 //! ```text
-//! observe ── plan ── the operator agrees ── lock ── the same plan? ── run its steps ── verify
+//! observe ── plan ── the operator agrees ── lock ── the same plan? ── checks ── steps ── verify
 //! ```
 //!
 //! A procedure has no state of its own. Its plan follows from what the servers show, and each step can be
@@ -12,27 +12,36 @@
 mod attach;
 pub mod backup;
 mod channel;
+mod cluster;
+mod deferred_gtids;
 mod detach;
 mod error;
 mod history;
 mod inspection;
+mod marker;
 mod plan;
 mod prepare;
 mod rebuild;
+mod salvage;
 mod semi_sync;
 mod settings;
+mod tools;
 mod waits;
 mod world;
 
 pub use self::attach::Attach;
 pub use self::channel::{Ca, ChannelSettings};
+pub use self::cluster::Cluster;
+pub use self::deferred_gtids::DeferredGtids;
 pub use self::detach::Detach;
 pub use self::error::{Error, Problem};
 pub use self::inspection::candidate_address;
 pub use self::plan::{Plan, Step};
 pub use self::prepare::{Account, Prepare};
-pub use self::rebuild::{DeferredGtids, Dump, Method, Rebuild, Salvage, SalvageReader, Tools};
-pub use self::world::{Cluster, Login, SESSION, Task, World};
+pub use self::rebuild::{Method, Rebuild};
+pub use self::salvage::{Salvage, SalvageReader};
+pub use self::tools::{Dump, Tools};
+pub use self::world::{Login, SESSION, Task, World};
 
 /// A change to one or more servers.
 pub enum Procedure {

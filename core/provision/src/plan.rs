@@ -1,4 +1,4 @@
-//! Holds the steps of a procedure, and runs them in order.
+//! Holds the checks and the steps of a procedure, and runs them in order.
 
 use std::collections::BTreeSet;
 
@@ -6,8 +6,6 @@ use kingbus_log::state::failover_state::Server;
 use kingbus_mysql::{Action, Dialect, StoreAccount, on};
 
 use crate::error::Error;
-use crate::rebuild::clone;
-use crate::waits::Condition;
 use crate::world::{Task, World};
 
 /// What a plan shows in place of a password.
@@ -16,29 +14,37 @@ pub(crate) const HIDDEN: &str = "...";
 /// What remains to be done.
 #[derive(Default)]
 pub struct Plan {
+    /// They change nothing, and all run before the first step, whenever they were added.
+    checks: Vec<Check>,
     pub steps: Vec<Step>,
     /// The steps that are expected after those. They are planned again then.
-    pub later: Vec<Step>,
+    pub(crate) later: Vec<Step>,
     /// What the operator should know, or has to do by hand.
     pub notes: Vec<String>,
 }
+
+struct Check(Step);
 
 /// One change to a server, or one wait.
 pub struct Step {
     pub server: Server,
     pub title: String,
-    pub(crate) work: Work,
+    work: Work,
 }
 
-pub(crate) enum Work {
+type Call = dyn Fn(&mut dyn World, &Server) -> Result<(), Error>;
+
+enum Work {
     Sql {
         statements: Vec<Statement>,
         /// It is executed after them, even if one fails.
         cleanup: Option<String>,
     },
-    Clone(Statement),
-    Wait(Box<Condition>),
-    Task(Box<Task>),
+    Call {
+        /// Its SQL, as far as that is known in advance.
+        shown: Vec<String>,
+        call: Box<Call>,
+    },
 }
 
 pub(crate) struct Statement {
@@ -80,7 +86,16 @@ pub(crate) fn statements_of(actions: &[Action], dialect: Dialect) -> Vec<String>
 }
 
 impl Plan {
-    pub(crate) fn push(&mut self, server: &Server, title: impl Into<String>, work: Work) {
+    /// Returns all that the operator agrees to, in order.
+    pub fn outline(&self) -> impl Iterator<Item = &Step> {
+        self.in_order().chain(&self.later)
+    }
+
+    fn in_order(&self) -> impl Iterator<Item = &Step> {
+        self.checks.iter().map(|check| &check.0).chain(&self.steps)
+    }
+
+    fn push(&mut self, server: &Server, title: impl Into<String>, work: Work) {
         self.steps.push(Step {
             server: server.clone(),
             title: title.into(),
@@ -137,20 +152,56 @@ impl Plan {
         );
     }
 
-    pub(crate) fn wait(&mut self, server: &Server, title: impl Into<String>, condition: Condition) {
-        self.push(server, title, Work::Wait(Box::new(condition)));
+    /// Adds a check that is too slow to run whenever a plan is made.
+    pub(crate) fn check(
+        &mut self,
+        server: &Server,
+        title: &str,
+        check: impl Fn(&mut dyn World, &Server) -> Result<(), Error> + 'static,
+    ) {
+        self.checks.push(Check(Step {
+            server: server.clone(),
+            title: title.to_owned(),
+            work: Work::Call {
+                shown: Vec::new(),
+                call: Box::new(check),
+            },
+        }));
+    }
+
+    /// Adds a wait, or a step that decides on its statements when it runs.
+    pub(crate) fn call(
+        &mut self,
+        server: &Server,
+        title: impl Into<String>,
+        call: impl Fn(&mut dyn World, &Server) -> Result<(), Error> + 'static,
+    ) {
+        self.call_sql(server, title, Vec::new(), call);
+    }
+
+    /// Adds a step that executes the statements `shown` in a way of its own.
+    pub(crate) fn call_sql(
+        &mut self,
+        server: &Server,
+        title: impl Into<String>,
+        shown: Vec<String>,
+        call: impl Fn(&mut dyn World, &Server) -> Result<(), Error> + 'static,
+    ) {
+        let call = Box::new(call);
+        self.push(server, title, Work::Call { shown, call });
     }
 
     pub(crate) fn task(&mut self, server: &Server, title: impl Into<String>, task: Task) {
-        self.push(server, title, Work::Task(Box::new(task)));
+        self.call(server, title, move |world, server| {
+            world.perform(server, &task)
+        });
     }
 
     pub(crate) fn has_steps_of(&self, other: &Plan) -> bool {
         let outline = |step: &Step| (step.server.clone(), step.title.clone(), step.statements());
-        self.steps
-            .iter()
+        self.in_order()
             .map(outline)
-            .eq(other.steps.iter().map(outline))
+            .eq(other.in_order().map(outline))
     }
 
     /// Keeps other procedures away from the servers, until the sessions end.
@@ -163,7 +214,7 @@ impl Plan {
     }
 
     pub(crate) fn run(&self, world: &mut dyn World) -> Result<(), Error> {
-        for step in &self.steps {
+        for step in self.in_order() {
             world.announce(&format!("{}: {}", step.server, step.title));
             step.run(world)?;
         }
@@ -182,8 +233,7 @@ impl Step {
                 let shown = statements.iter().map(|statement| &statement.shown);
                 shown.chain(cleanup).cloned().collect()
             }
-            Work::Clone(statement) => vec![statement.shown.clone()],
-            Work::Wait(_) | Work::Task(_) => Vec::new(),
+            Work::Call { shown, .. } => shown.clone(),
         }
     }
 
@@ -201,9 +251,21 @@ impl Step {
                 let cleaned = cleanup.iter().try_for_each(execute);
                 Ok(result.and(cleaned)?)
             }
-            Work::Clone(statement) => clone::run(world, server, &statement.sql),
-            Work::Wait(condition) => condition.wait(world, server),
-            Work::Task(task) => world.perform(server, task),
+            Work::Call { call, .. } => call(world, server),
         }
     }
+}
+
+#[test]
+fn check_that_is_added_last_precedes_every_step() {
+    let server = Server {
+        host: "db2".to_owned(),
+        port: 3306,
+    };
+    let mut plan = Plan::default();
+    plan.check(&server, "first check", |_, _| Ok(()));
+    plan.sql(&server, "erase", ["DROP DATABASE shop".to_owned()]);
+    plan.check(&server, "second check", |_, _| Ok(()));
+    let titles = Vec::from_iter(plan.outline().map(|step| step.title.as_str()));
+    assert_eq!(titles, ["first check", "second check", "erase"]);
 }

@@ -8,9 +8,7 @@ use kingbus_mysql::{GtidWait, ObjectName, on, printable};
 
 use crate::error::{Error, Problem};
 use crate::inspection::Inspection;
-use crate::prepare::switch;
-use crate::prepare::topology::Topology;
-use crate::rebuild::{clone, dump, safety};
+use crate::plan::Plan;
 use crate::world::World;
 
 /// How a replica reports a failed TLS handshake. MySQL 5.7 has only the number of its client library's
@@ -31,76 +29,22 @@ const READY_MS_MAX: u64 = 45_000;
 /// A table is missing if the source has had it through this many rounds of catching up.
 const TABLE_ROUNDS: u32 = 3;
 
-pub(crate) enum Condition {
-    /// No server runs a statement that GTIDs do not allow, for this many milliseconds.
-    NoUnsafeStatements(Vec<Server>, u64),
-    /// Every reader has passed the last transaction without a GTID.
-    Drained {
-        topology: Topology,
-        ignores_readers: bool,
-    },
-    /// The cluster has the transactions of the stream that the server has.
-    Stored,
-    /// The channel is connected to this server, and has applied what the cluster had.
-    Replicating {
-        channel: String,
-        upstream: Uuid,
-    },
-    HasTables,
-    /// The candidate has no blocker.
-    Ready,
-    /// The server is still this replica, and has no other errant transactions.
-    Unchanged {
-        uuid: Uuid,
-        errant: GtidSet,
-    },
-    /// They would block the erasure. Only a stopped applier leaves them alone, so they are not listed before.
-    NoPreparedTransactions,
-    /// A dump of this donor would not round any value.
-    ExactFloats(Server),
-    EventsDisabled,
-    /// The server has restarted after a clone.
-    Restarted {
-        boot: i64,
-        previous_clone: String,
-    },
+/// Adds the wait until a channel is connected to `upstream`, and has applied what the cluster had by then.
+pub(crate) fn plan_catch_up(plan: &mut Plan, server: &Server, channel: &str, upstream: Uuid) {
+    let channel = channel.to_owned();
+    plan.call(
+        server,
+        "Wait until it has caught up",
+        move |world, server| {
+            connected(world, server, &channel, upstream)?;
+            let stored = world.cluster()?.stored;
+            caught_up(world, server, &stored)
+        },
+    );
 }
 
-impl Condition {
-    pub(crate) fn wait(&self, world: &mut dyn World, server: &Server) -> Result<(), Error> {
-        match self {
-            Condition::NoUnsafeStatements(servers, ms) => switch::watch(world, servers, *ms),
-            Condition::Drained {
-                topology,
-                ignores_readers,
-            } => switch::drain(world, topology, *ignores_readers),
-            Condition::Stored => stored(world, server),
-            Condition::Replicating { channel, upstream } => {
-                connected(world, server, channel, *upstream)?;
-                let stored = world.cluster()?.stored;
-                caught_up(world, server, &stored)
-            }
-            Condition::NoPreparedTransactions => safety::roll_back_prepared(world, server),
-            Condition::ExactFloats(donor) => dump::check_floats(world, server, donor),
-            Condition::EventsDisabled => dump::disable_events(world, server),
-            Condition::HasTables => has_tables(world, server),
-            Condition::Ready => ready(world, server),
-            Condition::Unchanged { uuid, errant } => {
-                let target = Inspection::of_replica(world, server)?;
-                if target.seen.uuid != *uuid || target.errant() != *errant {
-                    return Err(Problem::ChangedMeanwhile.of(server));
-                }
-                Ok(())
-            }
-            Condition::Restarted {
-                boot,
-                previous_clone,
-            } => clone::await_restart(world, server, *boot, previous_clone),
-        }
-    }
-}
-
-fn stored(world: &mut dyn World, server: &Server) -> Result<(), Error> {
+/// Waits until the cluster has the transactions of the stream that the server has.
+pub(crate) fn stored(world: &mut dyn World, server: &Server) -> Result<(), Error> {
     for _ in 0..CONNECT_MS_MAX / POLL_MS {
         let target = Inspection::of(world, server)?;
         let needed = target.seen.executed.minus(&target.errant());
@@ -179,7 +123,7 @@ fn caught_up(world: &mut dyn World, server: &Server, wanted: &GtidSet) -> Result
 }
 
 /// The servers are listed at different times while DDL runs, so one absence proves nothing.
-fn has_tables(world: &mut dyn World, server: &Server) -> Result<(), Error> {
+pub(crate) fn has_tables(world: &mut dyn World, server: &Server) -> Result<(), Error> {
     let mut absent: Option<BTreeSet<ObjectName>> = None;
     for round in 0..TABLE_ROUNDS {
         let cluster = world.cluster()?;
@@ -200,7 +144,8 @@ fn has_tables(world: &mut dyn World, server: &Server) -> Result<(), Error> {
     Err(Problem::MissingTable(printable(&name.unwrap_or_default())).of(server))
 }
 
-fn ready(world: &mut dyn World, server: &Server) -> Result<(), Error> {
+/// Waits until a candidate has no blocker.
+pub(crate) fn ready(world: &mut dyn World, server: &Server) -> Result<(), Error> {
     let mut blocker = "The leader has not checked it yet. See `kingbus candidates`.".to_owned();
     for _ in 0..READY_MS_MAX / POLL_MS {
         match world

@@ -1,8 +1,8 @@
 //! Plans what a source and its replicas need before kingbus can replicate.
 
 mod account;
-pub(crate) mod switch;
-pub(crate) mod topology;
+mod switch;
+mod topology;
 
 use kingbus_log::state::failover_state::Server;
 use kingbus_mysql::{Observation, Privilege};
@@ -35,7 +35,13 @@ impl Prepare {
             return Err(Problem::NeedsRestart(remedy).of(&source.server));
         }
         let mut plan = Plan::default();
-        switch::plan(world, &topology, self, &mut plan)?;
+        switch::plan(
+            world,
+            &topology,
+            self.watch_ms,
+            self.ignores_readers,
+            &mut plan,
+        )?;
         for Member { server, seen, .. } in &topology.members {
             if seen.has(Privilege::SystemVariablesAdmin) {
                 settings::enable_strict_mode(&mut plan, server, seen);

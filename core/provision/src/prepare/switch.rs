@@ -11,12 +11,10 @@ use kingbus_base::sql::string_without_escapes as quoted;
 use kingbus_log::state::failover_state::Server;
 use kingbus_mysql::{Privilege, SessionError, on, printable, require};
 
-use super::Prepare;
 use super::topology::{Member, Topology};
 use crate::error::{Error, Problem};
 use crate::plan::Plan;
 use crate::settings::{self, is_before};
-use crate::waits::Condition;
 use crate::world::World;
 
 const ENFORCE: &str = "enforce_gtid_consistency";
@@ -34,7 +32,8 @@ const ANONYMOUS_TRANSACTIONS: &str =
 pub(super) fn plan(
     world: &mut dyn World,
     topology: &Topology,
-    options: &Prepare,
+    watch_ms: u64,
+    ignores_readers: bool,
     plan: &mut Plan,
 ) -> Result<(), Error> {
     let members = &topology.members;
@@ -44,7 +43,7 @@ pub(super) fn plan(
     for member in members {
         check(topology, member)?;
     }
-    if !options.ignores_readers {
+    if !ignores_readers {
         topology.check_readers(world)?;
     }
     let source = &members[0].server;
@@ -58,18 +57,16 @@ pub(super) fn plan(
     set_where(plan, ENFORCE, "WARN", &|member| {
         member.seen.variable(ENFORCE) == "OFF"
     });
-    if options.watch_ms > 0 && members.iter().any(is_lenient) {
+    if watch_ms > 0 && members.iter().any(is_lenient) {
         let lenient = members.iter().filter(|member| is_lenient(member));
-        let servers = lenient.map(|member| member.server.clone()).collect();
+        let servers: Vec<Server> = lenient.map(|member| member.server.clone()).collect();
         let title = format!(
             "Watch all servers for {} s for statements that GTIDs do not allow",
-            options.watch_ms.div_ceil(1_000)
+            watch_ms.div_ceil(1_000)
         );
-        plan.wait(
-            source,
-            title,
-            Condition::NoUnsafeStatements(servers, options.watch_ms),
-        );
+        plan.call(source, title, move |world, _| {
+            watch(world, &servers, watch_ms)
+        });
     }
     set_where(plan, ENFORCE, "ON", &is_lenient);
     for mode in ["OFF_PERMISSIVE", "ON_PERMISSIVE"] {
@@ -77,14 +74,11 @@ pub(super) fn plan(
             is_before(&member.seen, mode)
         });
     }
-    let condition = Condition::Drained {
-        topology: topology.clone(),
-        ignores_readers: options.ignores_readers,
-    };
-    plan.wait(
+    let all = topology.clone();
+    plan.call(
         source,
         "Wait until all servers have applied the transactions without GTIDs",
-        condition,
+        move |world, _| drain(world, &all, ignores_readers),
     );
     set_where(plan, "gtid_mode", "ON", &|member| {
         is_before(&member.seen, "ON")
@@ -137,7 +131,7 @@ fn check(topology: &Topology, Member { server, seen }: &Member) -> Result<(), Er
 }
 
 /// Fails as soon as a server has counted an unsafe statement, also before this call.
-pub(crate) fn watch(world: &mut dyn World, servers: &[Server], ms: u64) -> Result<(), Error> {
+fn watch(world: &mut dyn World, servers: &[Server], ms: u64) -> Result<(), Error> {
     for left_s in (0..=ms.div_ceil(1_000)).rev() {
         for server in servers {
             let counters = match on(world, server).rows(UNSAFE_STATEMENTS) {
@@ -167,11 +161,7 @@ pub(crate) fn watch(world: &mut dyn World, servers: &[Server], ms: u64) -> Resul
 }
 
 /// Goes down from the source, because a replica logs what it applies for its own replicas.
-pub(crate) fn drain(
-    world: &mut dyn World,
-    topology: &Topology,
-    ignores_readers: bool,
-) -> Result<(), Error> {
+fn drain(world: &mut dyn World, topology: &Topology, ignores_readers: bool) -> Result<(), Error> {
     for upstream in &topology.members {
         await_open_transactions(world, &upstream.server)?;
         let status = upstream.seen.release().show_binlog_status();

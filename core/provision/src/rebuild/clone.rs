@@ -5,12 +5,12 @@ use kingbus_log::state::failover_state::Server;
 use kingbus_mysql::{SessionError, on, printable, require};
 use kingbus_source::Reply;
 
-use super::{marker, other_engine_table};
+use super::dump::other_engine_table;
 use crate::error::{Error, Problem};
 use crate::inspection::Inspection;
-use crate::plan::{Plan, Statement, Work};
+use crate::marker::{self, last_clone};
+use crate::plan::{Plan, Statement};
 use crate::settings;
-use crate::waits::Condition;
 use crate::world::{Login, World, bare_host};
 
 /// `ER_RESTART_SERVER_FAILED`: the copy is complete, but the server has no supervisor, and shuts down.
@@ -22,25 +22,8 @@ const RESTART_S_MAX: u64 = 900;
 const PLUGINS: &str = "SELECT PLUGIN_NAME, PLUGIN_LIBRARY FROM information_schema.plugins \
     WHERE PLUGIN_STATUS = 'ACTIVE' AND PLUGIN_LIBRARY IS NOT NULL ORDER BY 1";
 
-const STATUS: &str = "SELECT ROUND(UNIX_TIMESTAMP(BEGIN_TIME) * 1000), STATE, ERROR_MESSAGE \
-    FROM performance_schema.clone_status";
-
 const PROGRESS: &str = "SELECT CONCAT(ROUND(SUM(DATA) / 1e6), ' of about ', ROUND(SUM(ESTIMATE) / 1e6), \
     ' MB copied') FROM performance_schema.clone_progress";
-
-/// A server's latest clone. All fields are empty if it has had none.
-#[derive(Default)]
-pub(super) struct Status {
-    pub(super) id: String,
-    state: String,
-    error: String,
-}
-
-impl Status {
-    pub(super) fn is_completed(&self) -> bool {
-        self.state == "Completed"
-    }
-}
 
 /// Explains why a clone would fail, or would leave something out.
 pub(super) fn obstacle(
@@ -100,7 +83,7 @@ pub(super) fn plan(
     if settings::lacks_clone_plugin(&recipient.seen) {
         statements.push(settings::INSTALL_CLONE.to_owned());
     } else {
-        previous_clone = last(world, server)?.id;
+        previous_clone = last_clone(world, server)?.id;
     }
     plan.sql(server, "Install the donor's plugins", statements);
     let allow = marker::start_clone(recipient, &donor.server, &previous_clone);
@@ -115,21 +98,21 @@ pub(super) fn plan(
         )
     });
     let title = format!("ERASE ALL ITS DATA, and clone {}", donor.server);
-    plan.push(server, title, Work::Clone(statement));
+    let Statement { sql, shown } = statement;
+    plan.call_sql(server, title, vec![shown], move |world, server| {
+        run(world, server, &sql)
+    });
     let boot = recipient.seen.boot;
-    plan.wait(
+    plan.call(
         server,
         "Wait until it has restarted",
-        Condition::Restarted {
-            boot,
-            previous_clone,
-        },
+        move |world, server| await_restart(world, server, boot, &previous_clone),
     );
     Ok(())
 }
 
 /// The server can restart before it replies, so only its status tells whether the clone succeeded.
-pub(crate) fn run(world: &mut dyn World, server: &Server, statement: &str) -> Result<(), Error> {
+fn run(world: &mut dyn World, server: &Server, statement: &str) -> Result<(), Error> {
     match world.query_long(server, statement, PROGRESS) {
         Ok(Reply::Error {
             code: NOT_RESTARTED,
@@ -148,7 +131,7 @@ pub(crate) fn run(world: &mut dyn World, server: &Server, statement: &str) -> Re
 }
 
 /// The data looks complete just before the restart, so this also waits for another boot.
-pub(crate) fn await_restart(
+fn await_restart(
     world: &mut dyn World,
     server: &Server,
     boot: i64,
@@ -168,7 +151,7 @@ pub(crate) fn await_restart(
             settings::install_plugins(&mut plan, server, &seen);
             plan.run(world)?;
         }
-        let Ok(status) = last(world, server) else {
+        let Ok(status) = last_clone(world, server) else {
             continue;
         };
         if status.id == previous {
@@ -189,11 +172,3 @@ pub(crate) fn await_restart(
 
 /// A server that cannot restart itself shows a failure until it has shut down.
 const SHUTDOWN_S_MAX: u64 = 10;
-
-pub(super) fn last(world: &mut dyn World, server: &Server) -> Result<Status, Error> {
-    let row = on(world, server).rows(STATUS)?.concat();
-    Ok(match <[String; 3]>::try_from(row) {
-        Ok([id, state, error]) => Status { id, state, error },
-        Err(_) => Status::default(),
-    })
-}

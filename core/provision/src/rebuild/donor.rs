@@ -3,10 +3,12 @@
 use kingbus_api::failover::CheckCode;
 use kingbus_log::state::failover_state::Server;
 
-use super::marker;
+use crate::cluster::address;
 use crate::error::{Error, Problem};
-use crate::inspection::{Inspection, gtids};
-use crate::world::{World, address};
+use crate::history::gtids;
+use crate::inspection::Inspection;
+use crate::marker;
+use crate::world::World;
 
 /// Returns the named donor if it is fit. Otherwise it prefers a candidate, because a copy loads its donor.
 pub(super) fn choose(

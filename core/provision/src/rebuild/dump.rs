@@ -5,11 +5,13 @@ use kingbus_log::state::failover_state::Server;
 use kingbus_mysql::{Action, is_user_database, on, printable, require};
 use kingbus_source::Release;
 
-use super::{marker, on_each_channel, other_engine_table, safety};
+use super::safety;
+use crate::channel::on_each_channel;
 use crate::error::{Error, Problem};
 use crate::inspection::Inspection;
+use crate::marker;
 use crate::plan::Plan;
-use crate::waits::Condition;
+use crate::tools::{Dump, Tools};
 use crate::world::{Task, World};
 
 pub(crate) const TO_DUMP: [&str; 6] = [
@@ -43,53 +45,6 @@ const ENABLED_EVENTS: &str = "SELECT EVENT_SCHEMA, EVENT_NAME, DEFINER FROM info
 const FLOAT_COLUMNS: &str = "SELECT TABLE_SCHEMA, TABLE_NAME, COLUMN_NAME FROM information_schema.columns \
     JOIN information_schema.tables USING (TABLE_SCHEMA, TABLE_NAME) WHERE DATA_TYPE = 'float' AND \
     NUMERIC_SCALE IS NULL AND EXTRA NOT LIKE '%GENERATED' AND TABLE_TYPE <> 'VIEW'";
-
-/// The programs of one flavor on this machine.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Tools {
-    pub dump: String,
-    pub client: String,
-    /// That of the dump tool.
-    pub release: Release,
-}
-
-/// A dump of the donor that is piped into the client. The shell adds the connection options.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Dump {
-    pub donor: Server,
-    pub tools: Tools,
-    pub dump_options: Vec<&'static str>,
-}
-
-impl Dump {
-    /// A dump that was cut off between two statements looks whole, except that it does not end with this.
-    pub const LAST_LINE: &str = "-- Dump completed";
-
-    /// The header ends here. After it, a routine or a comment could imitate any of its statements.
-    pub const FIRST_DATABASE: &str = "\n-- Current Database: ";
-
-    /// The options of the client that loads a dump.
-    pub const CLIENT_OPTIONS: [&str; 4] = [
-        "--init-command=SET SESSION sql_log_bin = 0",
-        "--default-character-set=utf8mb4",
-        "--max-allowed-packet=1G",
-        "--binary-mode",
-    ];
-
-    /// Returns options that read every definition, but no rows, and take no lock.
-    pub fn trial_options(&self) -> Vec<&'static str> {
-        let mut options = vec![
-            "--all-databases",
-            "--no-data",
-            "--skip-lock-tables",
-            "--routines",
-            "--events",
-        ];
-        options
-            .extend((!self.tools.release.flavor().is_mariadb()).then_some("--set-gtid-purged=OFF"));
-        options
-    }
-}
 
 pub(super) fn plan(
     world: &mut dyn World,
@@ -142,41 +97,33 @@ pub(super) fn plan(
         dump.dump_options.join(" "),
         donor.server
     );
-    plan.task(
+    let trial = Task::TryTools(dump.clone());
+    plan.check(
         server,
         "Try the dump tool and the client",
-        Task::TryTools(dump.clone()),
+        move |world, server| world.perform(server, &trial),
     );
-    plan.wait(
+    let donor = donor.server.clone();
+    plan.check(
         server,
         "Check that a dump keeps all FLOAT values",
-        Condition::ExactFloats(donor.server.clone()),
+        move |world, server| match rounded_float(world, &donor)? {
+            Some(column) => Err(Problem::RoundedFloats(column).of(server)),
+            None => Ok(()),
+        },
     );
-    // Nothing may have changed if those two fail.
-    plan.steps.rotate_right(2);
     plan.task(server, title, Task::Load(dump));
     if has_events {
-        plan.wait(
+        plan.call(
             server,
             "Disable its scheduled events, as on any replica",
-            Condition::EventsDisabled,
+            disable_events,
         );
     }
     let restart = runs_events.then(|| "SET GLOBAL event_scheduler = ON".to_owned());
     plan.sql(server, "Start its event scheduler again", restart);
     plan.sql(server, "Mark the copy as complete", marker::end_dump());
     Ok(())
-}
-
-pub(crate) fn check_floats(
-    world: &mut dyn World,
-    server: &Server,
-    donor: &Server,
-) -> Result<(), Error> {
-    match rounded_float(world, donor)? {
-        Some(column) => Err(Problem::RoundedFloats(column).of(server)),
-        None => Ok(()),
-    }
 }
 
 /// A dump silently leaves out what its account cannot see.
@@ -228,7 +175,7 @@ pub(crate) fn rounded_float(
 }
 
 /// A dump of the source has them enabled, and each run would be an errant transaction.
-pub(crate) fn disable_events(world: &mut dyn World, server: &Server) -> Result<(), Error> {
+fn disable_events(world: &mut dyn World, server: &Server) -> Result<(), Error> {
     let mut session = on(world, server);
     let keyword = session.identify()?.release().event_replica_keyword();
     session.execute(marker::UNLOGGED)?;
@@ -296,9 +243,7 @@ fn erasure(recipient: &Inspection, databases: &[String]) -> Vec<String> {
     let seen = &recipient.seen;
     let mut statements = vec![marker::UNLOGGED.to_owned()];
     statements.extend(marker::start_dump());
-    statements.extend(on_each_channel(recipient, |name| {
-        vec![Action::Remove(name)]
-    }));
+    statements.extend(on_each_channel(seen, |name| vec![Action::Remove(name)]));
     // Without its GTIDs, no replica or failover takes the rest for complete.
     if seen.is_on("log_bin") || !seen.is_mariadb() {
         statements.push(seen.release().reset_binlog().to_owned());
@@ -342,6 +287,20 @@ pub(crate) fn options(tools: &Tools, locks_tables: bool) -> Vec<&'static str> {
         &["--set-gtid-purged=ON", "--master-data=2"]
     });
     options
+}
+
+/// Returns one table whose engine is not InnoDB. Neither CLONE nor a consistent snapshot covers it.
+pub(crate) fn other_engine_table(
+    world: &mut dyn World,
+    server: &Server,
+) -> Result<Option<String>, Error> {
+    let query = format!(
+        "SELECT CONCAT(TABLE_SCHEMA, '.', TABLE_NAME, ' (', ENGINE, ')') FROM information_schema.tables \
+         WHERE ENGINE <> 'InnoDB' AND {} ORDER BY 1 LIMIT 1",
+        is_user_database("TABLE_SCHEMA")
+    );
+    let name = on(world, server).value(&query)?;
+    Ok(name.map(|name| printable(&name)))
 }
 
 #[test]

@@ -7,29 +7,24 @@
 //!
 //! Nothing is erased before the copy starts. A marker on the server tells a later run whether it finished.
 
-pub(crate) mod clone;
-mod deferred_gtids;
+mod clone;
 mod donor;
 pub(crate) mod dump;
-pub(crate) mod marker;
+mod errant;
 pub(crate) mod safety;
-mod salvage;
 
 use kingbus_api::failover::CheckCode;
 use kingbus_base::checksum::crc32c;
 use kingbus_log::state::failover_state::Server;
-use kingbus_mysql::{Action, Threads, is_user_database, on, printable};
+use kingbus_mysql::{Action, Threads};
 
-pub use self::deferred_gtids::DeferredGtids;
-pub use self::dump::{Dump, Tools};
-pub use self::salvage::{Salvage, SalvageReader};
 use crate::attach::{self, Attach};
-use crate::channel::Ca;
+use crate::channel::{Ca, on_each_channel};
 use crate::error::{Error, Problem};
-use crate::inspection::{Inspection, gtids};
-use crate::plan::{Plan, statements_of};
+use crate::inspection::Inspection;
+use crate::marker;
+use crate::plan::Plan;
 use crate::settings::{self, GTID_MODES};
-use crate::waits::Condition;
 use crate::world::{Login, Task, World};
 
 /// Turns an empty or diverged server into a replica.
@@ -130,17 +125,21 @@ impl Rebuild {
 
         attach::start_maintenance(&mut plan, target);
         settings::make_read_only(&mut plan, server, seen);
-        plan.sql(server, "Stop replication", on_each_channel(target, stop));
-        let unchanged = Condition::Unchanged {
-            uuid: seen.uuid,
-            errant: target.errant(),
-        };
-        plan.wait(
+        plan.sql(server, "Stop replication", on_each_channel(seen, stop));
+        let uuid = seen.uuid;
+        let errant = target.errant();
+        plan.call(
             server,
             "Check that it has no new errant transactions",
-            unchanged,
+            move |world, server| {
+                let now = Inspection::of_replica(world, server)?;
+                if now.seen.uuid != uuid || now.errant() != errant {
+                    return Err(now.problem(Problem::ChangedMeanwhile));
+                }
+                Ok(())
+            },
         );
-        save_errant(world, target, &mut plan)?;
+        errant::save(world, target, &mut plan)?;
         settings::disable_semi_sync(&mut plan, server, seen);
         configure(target, &mut plan);
         let lift = seen
@@ -152,10 +151,10 @@ impl Rebuild {
             "Disable super_read_only, and keep read_only",
             lift.map(str::to_owned),
         );
-        plan.wait(
+        plan.call(
             server,
             "Roll back any prepared XA transactions",
-            Condition::NoPreparedTransactions,
+            safety::roll_back_prepared,
         );
         match method {
             Method::Clone => clone::plan(world, target, &donor, &self.login, &mut plan)?,
@@ -211,7 +210,7 @@ impl Rebuild {
         let mut plan = Plan::default();
         attach::start_maintenance(&mut plan, &target);
         // A clone has the donor's channels, but not its relay log.
-        let statements = on_each_channel(&target, |name| {
+        let statements = on_each_channel(&target.seen, |name| {
             [stop(name.clone()), vec![Action::Remove(name)]].concat()
         });
         plan.sql(
@@ -242,48 +241,6 @@ fn stop(channel: String) -> Vec<Action> {
     vec![Action::Stop(channel, Threads::Both)]
 }
 
-fn on_each_channel(target: &Inspection, actions: impl Fn(String) -> Vec<Action>) -> Vec<String> {
-    let channels = target.channels();
-    let actions: Vec<Action> = channels
-        .flat_map(|channel| actions(channel.name.clone()))
-        .collect();
-    statements_of(&actions, target.seen.dialect())
-}
-
-fn save_errant(world: &mut dyn World, target: &Inspection, plan: &mut Plan) -> Result<(), Error> {
-    let (server, errant) = (&target.server, target.errant());
-    if errant.is_empty() {
-        return Ok(());
-    }
-    let verdict = target
-        .cluster
-        .warning(server, CheckCode::UnacknowledgedGtids);
-    plan.notes.push(format!(
-        "{server} has errant GTIDs: {}. {}",
-        gtids(&errant),
-        verdict.map_or(
-            "Clients may have been told that they succeeded. Read the saved file, and apply what you need."
-                .to_owned(),
-            |text| format!("{text} Applying them again could duplicate a retry.")
-        )
-    ));
-    let (salvage, purged) = Salvage::plan(world, target)?;
-    if !purged.is_empty() {
-        plan.notes.push(format!(
-            "{server} no longer has the binlog of {}, so their changes cannot be saved.",
-            gtids(&purged)
-        ));
-    }
-    if let Some(salvage) = salvage {
-        plan.task(
-            server,
-            "Save its errant transactions to a file",
-            Task::Save(salvage),
-        );
-    }
-    Ok(())
-}
-
 /// Gives a new server the settings of a replica. It has no clients, so it needs no online switch.
 fn configure(target: &Inspection, plan: &mut Plan) {
     let (server, seen) = (&target.server, &target.seen);
@@ -312,18 +269,4 @@ fn configure(target: &Inspection, plan: &mut Plan) {
         );
         settings::note_option_file(plan, server, seen, &format!("server_id = {id}"));
     }
-}
-
-/// Returns one table whose engine is not InnoDB. Neither CLONE nor a consistent snapshot covers it.
-pub(crate) fn other_engine_table(
-    world: &mut dyn World,
-    server: &Server,
-) -> Result<Option<String>, Error> {
-    let query = format!(
-        "SELECT CONCAT(TABLE_SCHEMA, '.', TABLE_NAME, ' (', ENGINE, ')') FROM information_schema.tables \
-         WHERE ENGINE <> 'InnoDB' AND {} ORDER BY 1 LIMIT 1",
-        is_user_database("TABLE_SCHEMA")
-    );
-    let name = on(world, server).value(&query)?;
-    Ok(name.map(|name| printable(&name)))
 }

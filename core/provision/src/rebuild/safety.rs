@@ -3,10 +3,10 @@
 use kingbus_log::state::failover_state::Server;
 use kingbus_mysql::{Observation, Reader, SessionError, on, printable, require};
 
-use super::marker;
 use crate::attach::require_replication_privileges;
 use crate::error::{Error, Problem};
 use crate::inspection::Inspection;
+use crate::marker;
 use crate::world::World;
 
 /// Returns the server's databases, if all of them may be erased.
@@ -87,7 +87,8 @@ fn first_with_tables(
     Ok(databases.iter().find(|name| used.contains(name)).cloned())
 }
 
-pub(crate) fn roll_back_prepared(world: &mut dyn World, server: &Server) -> Result<(), Error> {
+/// They would block the erasure. Only a stopped applier leaves them alone, so the plan does not list them.
+pub(super) fn roll_back_prepared(world: &mut dyn World, server: &Server) -> Result<(), Error> {
     let seen = on(world, server).identify()?;
     for xid in prepared_transactions(world, server, &seen)? {
         on(world, server).execute(&format!("XA ROLLBACK {xid}"))?;

@@ -74,7 +74,7 @@ fn run(procedure: &Procedure, world: &mut ProvisionWorld, confirm: &ConfirmArgs)
 
 fn describe(plan: &Plan, with_sql: bool) -> String {
     let mut out = String::new();
-    let steps: Vec<&Step> = plan.steps.iter().chain(&plan.later).collect();
+    let steps: Vec<&Step> = plan.outline().collect();
     let only = steps.first().map(|step| &step.server);
     let only = only.filter(|server| steps.iter().all(|step| step.server == **server));
     if let Some(server) = only {

@@ -6,7 +6,7 @@ use std::borrow::Cow;
 
 use memchr::memmem;
 
-use super::Dump;
+use crate::tools::Dump;
 
 /// The header ends within this many bytes.
 const HEADER_BYTES_MAX: usize = 4 << 20;

@@ -8,7 +8,6 @@ use kingbus_base::sql::string_without_escapes as quoted;
 use kingbus_log::state::failover_state::Server;
 use kingbus_mysql::on;
 
-use super::clone;
 use crate::error::Error;
 use crate::inspection::Inspection;
 use crate::plan::Plan;
@@ -17,20 +16,37 @@ use crate::world::World;
 
 pub(crate) const DATABASE: &str = "kingbus_rebuild";
 
-pub(super) const UNLOGGED: &str = "SET SESSION sql_log_bin = 0, foreign_key_checks = 0";
+pub(crate) const UNLOGGED: &str = "SET SESSION sql_log_bin = 0, foreign_key_checks = 0";
 
 const DONORS: &str = "clone_valid_donor_list";
 const CLONE_MARK: &str = "kingbus-rebuild-after-";
 
+const CLONE_STATUS: &str = "SELECT ROUND(UNIX_TIMESTAMP(BEGIN_TIME) * 1000), STATE, ERROR_MESSAGE \
+    FROM performance_schema.clone_status";
+
+/// A server's latest clone. All fields are empty if it has had none.
+#[derive(Default)]
+pub(crate) struct CloneStatus {
+    pub(crate) id: String,
+    pub(crate) state: String,
+    pub(crate) error: String,
+}
+
+impl CloneStatus {
+    pub(crate) fn is_completed(&self) -> bool {
+        self.state == "Completed"
+    }
+}
+
 /// Whether a copy has finished, and the server has yet to be attached.
-pub(super) fn is_copied(world: &mut dyn World, target: &Inspection) -> Result<bool, Error> {
+pub(crate) fn is_copied(world: &mut dyn World, target: &Inspection) -> Result<bool, Error> {
     if let Some(is_loaded) = of_dump(world, &target.server)? {
         return Ok(is_loaded);
     }
     let Some(previous) = previous_clone(target) else {
         return Ok(false);
     };
-    let last = clone::last(world, &target.server)?;
+    let last = last_clone(world, &target.server)?;
     Ok(last.is_completed() && last.id != previous)
 }
 
@@ -39,7 +55,7 @@ pub(crate) fn is_present(world: &mut dyn World, target: &Inspection) -> Result<b
 }
 
 /// Returns whether a dump has been loaded completely, or `None` if there is no marker.
-pub(super) fn of_dump(world: &mut dyn World, server: &Server) -> Result<Option<bool>, Error> {
+pub(crate) fn of_dump(world: &mut dyn World, server: &Server) -> Result<Option<bool>, Error> {
     let query = format!(
         "SELECT (SELECT COUNT(*) FROM information_schema.tables WHERE TABLE_SCHEMA = '{DATABASE}' \
          AND TABLE_NAME = 'loaded') FROM information_schema.schemata WHERE SCHEMA_NAME = '{DATABASE}'"
@@ -47,7 +63,7 @@ pub(super) fn of_dump(world: &mut dyn World, server: &Server) -> Result<Option<b
     Ok(on(world, server).value(&query)?.map(|tables| tables != "0"))
 }
 
-pub(super) fn start_dump() -> [String; 2] {
+pub(crate) fn start_dump() -> [String; 2] {
     [
         format!("CREATE DATABASE IF NOT EXISTS {DATABASE}"),
         format!("DROP TABLE IF EXISTS {DATABASE}.loaded"),
@@ -55,14 +71,14 @@ pub(super) fn start_dump() -> [String; 2] {
 }
 
 /// Stops the event scheduler, so that a later run knows to start it again.
-pub(super) fn stop_events() -> [String; 2] {
+pub(crate) fn stop_events() -> [String; 2] {
     [
         format!("CREATE TABLE IF NOT EXISTS {DATABASE}.events_stopped (id INT PRIMARY KEY)"),
         "SET GLOBAL event_scheduler = OFF".to_owned(),
     ]
 }
 
-pub(super) fn has_stopped_events(world: &mut dyn World, server: &Server) -> Result<bool, Error> {
+pub(crate) fn has_stopped_events(world: &mut dyn World, server: &Server) -> Result<bool, Error> {
     let query = format!(
         "SELECT 1 FROM information_schema.tables WHERE TABLE_SCHEMA = '{DATABASE}' \
          AND TABLE_NAME = 'events_stopped'"
@@ -70,7 +86,7 @@ pub(super) fn has_stopped_events(world: &mut dyn World, server: &Server) -> Resu
     Ok(on(world, server).value(&query)?.is_some())
 }
 
-pub(super) fn end_dump() -> [String; 2] {
+pub(crate) fn end_dump() -> [String; 2] {
     [
         UNLOGGED.to_owned(),
         format!("CREATE TABLE {DATABASE}.loaded (id INT PRIMARY KEY)"),
@@ -78,7 +94,7 @@ pub(super) fn end_dump() -> [String; 2] {
 }
 
 /// Returns the statement that allows a donor, and sets the mark.
-pub(super) fn start_clone(target: &Inspection, donor: &Server, previous: &str) -> String {
+pub(crate) fn start_clone(target: &Inspection, donor: &Server, previous: &str) -> String {
     let donors = format!("{donor},{CLONE_MARK}{previous}:1");
     settings::set(&target.seen, DONORS, &quoted(&donors))
 }
@@ -89,7 +105,7 @@ fn previous_clone(target: &Inspection) -> Option<&str> {
 }
 
 /// Adds the steps that remove either marker, and leave the server read-only.
-pub(super) fn remove(
+pub(crate) fn remove(
     world: &mut dyn World,
     target: &Inspection,
     plan: &mut Plan,
@@ -112,4 +128,12 @@ pub(super) fn remove(
         );
     }
     Ok(())
+}
+
+pub(crate) fn last_clone(world: &mut dyn World, server: &Server) -> Result<CloneStatus, Error> {
+    let row = on(world, server).rows(CLONE_STATUS)?.concat();
+    Ok(match <[String; 3]>::try_from(row) {
+        Ok([id, state, error]) => CloneStatus { id, state, error },
+        Err(_) => CloneStatus::default(),
+    })
 }

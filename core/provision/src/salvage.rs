@@ -1,17 +1,14 @@
 //! Copies a server's errant transactions from its binlog into a binlog file of their own.
 
 use bytes::BytesMut;
-use kingbus_base::sql::string_without_escapes as quoted;
 use kingbus_binlog::event::{Checksum, FormatDescription, GtidEvent, Header, MAGIC, kind, mariadb};
-use kingbus_binlog::gtid::{Gtid, GtidSet};
+use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::failover_state::Server;
-use kingbus_mysql::{SessionError, on, printable};
+use kingbus_mysql::printable;
 use kingbus_protocol::packet::Inbound;
 
 use crate::error::{Error, Problem};
-use crate::history::History;
-use crate::inspection::{Inspection, gtids};
-use crate::world::World;
+use crate::history::{History, gtids};
 
 /// The longest event that a server sends, with its packet's first byte.
 const PACKET_BYTES_MAX: usize = (1 << 30) + 1_024;
@@ -25,13 +22,13 @@ const DUMP_FLAGS_MARIADB: u16 = 3;
 /// What to read from a server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Salvage {
-    server: Server,
+    pub(crate) server: Server,
     /// No earlier file has an errant transaction.
-    first_file: String,
-    history: History,
+    pub(crate) first_file: String,
+    pub(crate) history: History,
     /// The last errant transaction of each range. MariaDB's sequence numbers can have gaps.
-    expected: GtidSet,
-    is_mariadb: bool,
+    pub(crate) expected: GtidSet,
+    pub(crate) is_mariadb: bool,
 }
 
 /// Turns the server's response into the bytes of the file.
@@ -48,38 +45,6 @@ impl Salvage {
     /// The session must announce that it understands checksums and MariaDB's GTIDs.
     pub const SESSION: &str = "SET @master_binlog_checksum = @@GLOBAL.binlog_checksum, \
         @source_binlog_checksum = @@GLOBAL.binlog_checksum, @mariadb_slave_capability = 4";
-
-    /// Also returns the errant transactions that the server has purged.
-    pub(super) fn plan(
-        world: &mut dyn World,
-        target: &Inspection,
-    ) -> Result<(Option<Salvage>, GtidSet), Error> {
-        let (server, errant) = (&target.server, target.errant());
-        if !target.seen.is_on("log_bin") {
-            return Ok((None, errant));
-        }
-        let (mut first_file, mut purged) = (String::new(), errant.clone());
-        for row in on(world, server).rows("SHOW BINARY LOGS")?.iter().rev() {
-            first_file = row.first().cloned().unwrap_or_default();
-            purged = target
-                .history
-                .errant_among(&gtids_before(world, server, &first_file)?);
-            if purged.is_empty() {
-                break;
-            }
-        }
-        purged.union(&errant.intersection(&target.seen.purged));
-        let ends = errant.ranges().map(|(tsid, _, gno)| Gtid { tsid, gno });
-        let expected: GtidSet = ends.filter(|gtid| !purged.contains(gtid)).collect();
-        let salvage = (!expected.is_empty()).then(|| Salvage {
-            server: server.clone(),
-            first_file,
-            history: target.history.clone(),
-            expected,
-            is_mariadb: target.seen.is_mariadb(),
-        });
-        Ok((salvage, purged))
-    }
 
     /// Returns the payload of the command that requests the binlog.
     pub fn request(&self) -> Vec<u8> {
@@ -109,22 +74,6 @@ impl Salvage {
             saved: GtidSet::new(),
         }
     }
-}
-
-/// Reads the GTIDs that precede a binlog file from its first events.
-fn gtids_before(world: &mut dyn World, server: &Server, file: &str) -> Result<GtidSet, Error> {
-    let events =
-        on(world, server).rows(&format!("SHOW BINLOG EVENTS IN {} LIMIT 3", quoted(file)))?;
-    let list = events.iter().find_map(|row| match row.as_slice() {
-        [_, _, kind, .., info] if kind == "Previous_gtids" || kind == "Gtid_list" => {
-            Some(info.as_str())
-        }
-        _ => None,
-    });
-    let text = list.unwrap_or_default().trim_matches(['[', ']']);
-    text.parse().map_err(|error| {
-        SessionError::unreadable(server, format!("{}: {error}", printable(file))).into()
-    })
 }
 
 impl SalvageReader<'_> {

@@ -1,0 +1,59 @@
+//! Describes the stream, as its nodes report it.
+
+use kingbus_api::failover::{CandidateStatus, CheckCode};
+use kingbus_binlog::Flavor;
+use kingbus_binlog::gtid::{GtidSet, Uuid};
+use kingbus_log::state::failover_state::Server;
+
+/// The state of the stream.
+#[derive(Clone, Debug)]
+pub struct Cluster {
+    pub source: Server,
+    /// Whether a failover or switchover is in progress.
+    pub is_changing_source: bool,
+    /// Whether it replicates from the source as a semi-sync replica.
+    pub acknowledges: bool,
+    /// Includes `purged`.
+    pub stored: GtidSet,
+    pub purged: GtidSet,
+    pub server_id: u32,
+    pub server_uuid: Uuid,
+    /// The MySQL ports of its nodes.
+    pub nodes: Vec<Server>,
+    /// Includes those whose ports are unknown.
+    pub node_count: usize,
+    pub candidates: Vec<CandidateStatus>,
+}
+
+impl Cluster {
+    /// Returns the UUID under which a replica of this flavor knows the cluster.
+    pub(crate) fn identity(&self, flavor: Flavor) -> Uuid {
+        match flavor {
+            Flavor::MySql => self.server_uuid,
+            Flavor::MariaDb => Uuid::of_mariadb_server(self.server_id),
+        }
+    }
+
+    pub(crate) fn candidate(&self, server: &Server) -> Option<&CandidateStatus> {
+        let mut candidates = self.candidates.iter();
+        candidates.find(|candidate| address(candidate) == *server)
+    }
+
+    /// Whether the source was promoted although its rows were known to differ.
+    pub fn doubts_source(&self) -> bool {
+        self.warning(&self.source, CheckCode::RowsDiffer).is_some()
+    }
+
+    /// Returns the text of a candidate's warning.
+    pub(crate) fn warning(&self, server: &Server, code: CheckCode) -> Option<&str> {
+        let mut warnings = self.candidate(server)?.warnings.iter();
+        Some(&warnings.find(|check| check.code == code)?.text)
+    }
+}
+
+pub(crate) fn address(candidate: &CandidateStatus) -> Server {
+    Server {
+        host: candidate.host.clone(),
+        port: candidate.port,
+    }
+}

@@ -1,0 +1,97 @@
+//! Plans saving a server's errant transactions before it is erased.
+
+use kingbus_api::failover::CheckCode;
+use kingbus_base::sql::string_without_escapes as quoted;
+use kingbus_binlog::gtid::{Gtid, GtidSet};
+use kingbus_log::state::failover_state::Server;
+use kingbus_mysql::{SessionError, on, printable};
+
+use crate::error::Error;
+use crate::history::gtids;
+use crate::inspection::Inspection;
+use crate::plan::Plan;
+use crate::salvage::Salvage;
+use crate::world::{Task, World};
+
+pub(super) fn save(
+    world: &mut dyn World,
+    target: &Inspection,
+    plan: &mut Plan,
+) -> Result<(), Error> {
+    let (server, errant) = (&target.server, target.errant());
+    if errant.is_empty() {
+        return Ok(());
+    }
+    let verdict = target
+        .cluster
+        .warning(server, CheckCode::UnacknowledgedGtids);
+    plan.notes.push(format!(
+        "{server} has errant GTIDs: {}. {}",
+        gtids(&errant),
+        verdict.map_or(
+            "Clients may have been told that they succeeded. Read the saved file, and apply what you need."
+                .to_owned(),
+            |text| format!("{text} Applying them again could duplicate a retry.")
+        )
+    ));
+    let (salvage, purged) = locate(world, target)?;
+    if !purged.is_empty() {
+        plan.notes.push(format!(
+            "{server} no longer has the binlog of {}, so their changes cannot be saved.",
+            gtids(&purged)
+        ));
+    }
+    if let Some(salvage) = salvage {
+        plan.task(
+            server,
+            "Save its errant transactions to a file",
+            Task::Save(salvage),
+        );
+    }
+    Ok(())
+}
+
+/// Finds the errant transactions in the binlog. Also returns those that the server has purged.
+fn locate(world: &mut dyn World, target: &Inspection) -> Result<(Option<Salvage>, GtidSet), Error> {
+    let (server, errant) = (&target.server, target.errant());
+    if !target.seen.is_on("log_bin") {
+        return Ok((None, errant));
+    }
+    let (mut first_file, mut purged) = (String::new(), errant.clone());
+    for row in on(world, server).rows("SHOW BINARY LOGS")?.iter().rev() {
+        first_file = row.first().cloned().unwrap_or_default();
+        purged = target
+            .history
+            .errant_among(&gtids_before(world, server, &first_file)?);
+        if purged.is_empty() {
+            break;
+        }
+    }
+    purged.union(&errant.intersection(&target.seen.purged));
+    let ends = errant.ranges().map(|(tsid, _, gno)| Gtid { tsid, gno });
+    let expected: GtidSet = ends.filter(|gtid| !purged.contains(gtid)).collect();
+    let salvage = (!expected.is_empty()).then(|| Salvage {
+        server: server.clone(),
+        first_file,
+        history: target.history.clone(),
+        expected,
+        is_mariadb: target.seen.is_mariadb(),
+    });
+    Ok((salvage, purged))
+}
+
+/// Reads the GTIDs that precede a binlog file from its first events.
+fn gtids_before(world: &mut dyn World, server: &Server, file: &str) -> Result<GtidSet, Error> {
+    let events =
+        on(world, server).rows(&format!("SHOW BINLOG EVENTS IN {} LIMIT 3", quoted(file)))?;
+    let list = events.iter().find_map(|row| match row.as_slice() {
+        [_, _, kind, .., info] if kind == "Previous_gtids" || kind == "Gtid_list" => {
+            Some(info.as_str())
+        }
+        _ => None,
+    });
+    let text = list.unwrap_or_default().trim_matches(['[', ']']);
+    text.parse().map_err(|error| {
+        SessionError::unreadable(server, format!("{}: {error}", printable(file))).into()
+    })
+}
