@@ -1,5 +1,6 @@
 //! Plans pointing a server's replication channel at the nodes or at the source.
 
+use kingbus_api::input::bare_host;
 use kingbus_base::sql::string_without_escapes as quoted;
 use kingbus_log::state::failover_state::Server;
 use kingbus_mysql::{Action, Channel, Observation, StoreAccount, Threads, on};
@@ -7,7 +8,7 @@ use kingbus_mysql::{Action, Channel, Observation, StoreAccount, Threads, on};
 use crate::error::Error;
 use crate::plan::{Plan, Statement, statements_of};
 use crate::settings;
-use crate::world::{Login, World, bare_host};
+use crate::world::{Login, World};
 
 /// With these, a replica leaves a dead or hung node within seconds.
 const QUICK_FAILOVER: [&str; 3] = [
@@ -93,7 +94,7 @@ impl Redirect<'_> {
         };
         Statement::with_password(&self.settings.login.password, |password| {
             let account = StoreAccount {
-                host: bare_host(&self.upstreams[0]).to_owned(),
+                host: bare_host(&self.upstreams[0].host).to_owned(),
                 port: self.upstreams[0].port,
                 user: self.settings.login.user.clone(),
                 password: password.to_owned(),
@@ -179,7 +180,7 @@ impl Redirect<'_> {
         ))?;
         let wanted = self.upstreams.iter().filter(|_| self.fails_over());
         let wanted: Vec<Vec<String>> = wanted
-            .map(|node| vec![bare_host(node).to_owned(), node.port.to_string()])
+            .map(|node| vec![bare_host(&node.host).to_owned(), node.port.to_string()])
             .collect();
         let call = |verb: &str, entry: &Vec<String>, weight: &str| {
             let [host, port] = entry.as_slice() else {

@@ -1,5 +1,6 @@
 //! Observes a server together with the source and the cluster.
 
+use kingbus_api::input::bare_host;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::failover_state::Server;
 use kingbus_mysql::{Channel, Observation, on};
@@ -7,7 +8,7 @@ use kingbus_mysql::{Channel, Observation, on};
 use crate::cluster::{Cluster, address};
 use crate::error::{Error, Problem};
 use crate::history::History;
-use crate::world::{World, bare_host};
+use crate::world::World;
 
 /// A server, and what it is compared with. MariaDB's positions are resolved to GTID sets.
 pub(crate) struct Inspection {
@@ -88,7 +89,7 @@ impl Inspection {
                 .chain([source.clone()]);
             self.is_from_cluster(channel)
                 || known.any(|server| {
-                    bare_host(&server).eq_ignore_ascii_case(&channel.host)
+                    bare_host(&server.host).eq_ignore_ascii_case(&channel.host)
                         && server.port == channel.port
                 })
         };

@@ -64,8 +64,3 @@ pub struct Login {
     pub user: String,
     pub password: String,
 }
-
-/// Returns a host without the brackets of an IPv6 address.
-pub(crate) fn bare_host(server: &Server) -> &str {
-    server.host.trim_matches(['[', ']'])
-}

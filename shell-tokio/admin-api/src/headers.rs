@@ -2,6 +2,8 @@
 
 use std::net::IpAddr;
 
+use kingbus_api::input::bare_host;
+
 /// The header in which a client names its user for the timeline. The name is not verified.
 pub const USER_HEADER: &str = "kingbus-user";
 
@@ -24,7 +26,7 @@ pub fn host_name(host: &str) -> &str {
         .rsplit_once(':')
         .filter(|(_, port)| !port.contains(']'));
     let name = has_port.map_or(host, |(name, _)| name);
-    name.trim_start_matches('[').trim_end_matches(']')
+    bare_host(name)
 }
 
 /// Whether a host, with or without a port, is `localhost` or a loopback address.

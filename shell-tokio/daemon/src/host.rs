@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::anyhow;
 use kingbus_admin::Backend;
+use kingbus_api::input::bare_host;
 use kingbus_api::streams::CopyStatus;
 use kingbus_base::types::{NodeId, StreamId};
 use kingbus_host::{Action, CopyId, CopyState, Endpoints, Observation, ROUND_MS, Report, Saved};
@@ -409,8 +410,7 @@ fn endpoints(config: &Config) -> Endpoints {
         .and_then(|cluster| cluster.nodes[&cluster.id].rsplit_once(':'));
     let named = |listen: String| {
         let (host, port) = listen.rsplit_once(':').unwrap_or_default();
-        let is_any = host
-            .trim_matches(['[', ']'])
+        let is_any = bare_host(host)
             .parse()
             .is_ok_and(|ip: IpAddr| ip.is_unspecified());
         format!(

@@ -36,6 +36,11 @@ impl InputError {
     }
 }
 
+/// Returns a host without the brackets of an IPv6 address.
+pub fn bare_host(host: &str) -> &str {
+    host.trim_matches(['[', ']'])
+}
+
 /// Whether the value turns a limit off.
 pub fn is_unlimited(text: &str) -> bool {
     let words = ["none", "off", "unlimited", "forever"];

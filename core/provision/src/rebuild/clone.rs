@@ -1,5 +1,6 @@
 //! Copies a donor with MySQL's clone plugin.
 
+use kingbus_api::input::bare_host;
 use kingbus_base::sql::{identifier, string_without_escapes as quoted};
 use kingbus_log::state::failover_state::Server;
 use kingbus_mysql::{SessionError, on, printable, require};
@@ -11,7 +12,7 @@ use crate::inspection::Inspection;
 use crate::marker::{self, last_clone};
 use crate::plan::{Plan, Statement};
 use crate::settings;
-use crate::world::{Login, World, bare_host};
+use crate::world::{Login, World};
 
 /// `ER_RESTART_SERVER_FAILED`: the copy is complete, but the server has no supervisor, and shuts down.
 const NOT_RESTARTED: u16 = 3707;
@@ -92,7 +93,7 @@ pub(super) fn plan(
         format!(
             "CLONE INSTANCE FROM {}@{}:{} IDENTIFIED BY {}",
             quoted(&login.user),
-            quoted(bare_host(&donor.server)),
+            quoted(bare_host(&donor.server.host)),
             donor.server.port,
             quoted(password)
         )

@@ -1,5 +1,6 @@
 //! Takes a session from the handshake response to its first command.
 
+use kingbus_api::input::bare_host;
 use kingbus_protocol::accounts::Requires;
 use kingbus_protocol::auth;
 
@@ -151,5 +152,5 @@ impl Session {
 /// Strips the port from an address.
 fn host(peer: &str) -> &str {
     let host = peer.rsplit_once(':').map_or(peer, |(host, _)| host);
-    host.trim_start_matches('[').trim_end_matches(']')
+    bare_host(host)
 }

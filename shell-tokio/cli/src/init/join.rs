@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, bail, ensure};
 use kingbus_admin_api::endpoints;
 use kingbus_admin_api::source::ReplicaSettings;
+use kingbus_api::input::bare_host;
 use kingbus_base::types::NodeId;
 use kingbus_log::members::{REJOIN_STEP, configured};
 use kingbus_platform::config::{Config, user_input};
@@ -189,12 +190,7 @@ impl Template {
         cluster.insert("id".to_owned(), member.id.cast_signed().into());
         cluster.insert("nodes".to_owned(), vec![entry].into());
         // On its own machine, a host name often resolves to an address that others cannot reach.
-        if member
-            .host
-            .trim_matches(['[', ']'])
-            .parse::<IpAddr>()
-            .is_err()
-        {
+        if bare_host(&member.host).parse::<IpAddr>().is_err() {
             cluster.insert(
                 "listen".to_owned(),
                 format!("0.0.0.0:{}", member.port).into(),
@@ -282,7 +278,7 @@ fn moved(listen: &str, member: &Member, offset: u16) -> String {
     let (host, port) = listen
         .rsplit_once(':')
         .expect("the configuration was valid");
-    let ip = host.trim_matches(['[', ']']).parse::<IpAddr>();
+    let ip = bare_host(host).parse::<IpAddr>();
     if ip.is_ok_and(|ip| ip.is_unspecified() || ip.is_loopback()) {
         return listen;
     }

@@ -7,6 +7,7 @@ use std::net::{IpAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, anyhow};
+use kingbus_api::input::bare_host;
 use kingbus_platform::config::Config;
 use kingbus_platform::os;
 use serde_json::json;
@@ -138,7 +139,7 @@ impl Outcome {
             let listen = self.answers.of_node(node.id).listen;
             let (host, port) = listen.rsplit_once(':').expect("it was read");
             let port = port.parse().expect("it was read");
-            let ip = host.trim_matches(['[', ']']).parse::<IpAddr>();
+            let ip = bare_host(host).parse::<IpAddr>();
             let is_any = ip.is_ok_and(|ip| ip.is_unspecified());
             match (is_any, node.host.as_str()) {
                 (false, "") => Ok((host.to_owned(), port)),
@@ -230,7 +231,7 @@ pub(super) fn copy_command(owner: Option<&Owner>, host: &str, from: &Path, to: &
         Some(owner) => ("root@", format!("640 -g {}", owner.name)),
         None => ("", "600".to_owned()),
     };
-    let host = host.trim_matches(['[', ']']);
+    let host = bare_host(host);
     let (from, to) = (from.display(), to.display());
     format!("ssh {login}{host} 'install -D -m {mode} /dev/stdin {to}' < {from} && rm {from}")
 }

@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
+use kingbus_api::input::bare_host;
 use kingbus_platform::config::ADMIN_DEFAULT;
 use kingbus_platform::secret::Secret;
 
@@ -103,7 +104,7 @@ impl Answers {
             // On its own machine, a host name often resolves to an address that others cannot
             // reach.
             let (host, port) = &cluster.nodes[id - 1];
-            if host.trim_matches(['[', ']']).parse::<IpAddr>().is_err() {
+            if bare_host(host).parse::<IpAddr>().is_err() {
                 keys(&mut out, &[("listen", quoted(&format!("0.0.0.0:{port}")))]);
             }
             out.push_str("nodes = [\n");

@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+use kingbus_api::input::bare_host;
 use kingbus_base::sql;
 
 use crate::servers::replica_sql::Dialect;
@@ -22,7 +23,7 @@ pub(crate) fn statements(
     let (host, port) = &nodes[0];
     let change = |more: &[&[&str]]| {
         dialect.change_source(
-            (&sql::string(bare(host)), *port),
+            (&sql::string(bare_host(host)), *port),
             &sql::string(user),
             &sql::string(password),
             more,
@@ -34,7 +35,7 @@ pub(crate) fn statements(
         out += &change(&[&retry, &["CONNECTION_AUTO_FAILOVER=1"]]);
         let _ = writeln!(out, "SET PERSIST {} = 2;", dialect.net_timeout());
         for (host, port) in nodes {
-            let host = sql::string(bare(host));
+            let host = sql::string(bare_host(host));
             // A former replica still has its list, and adding a node twice is an error.
             let _ = writeln!(
                 out,
@@ -50,11 +51,6 @@ pub(crate) fn statements(
         out += &change(&[&["CONNECT_RETRY=10", "RETRY_COUNT=86400"]]);
     }
     out + &format!("START {};\n", dialect.replica())
-}
-
-/// Strips the brackets from an IPv6 address.
-fn bare(host: &str) -> &str {
-    host.trim_matches(['[', ']'])
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
+use kingbus_api::input::bare_host;
 use kingbus_binlog::Flavor;
 use kingbus_log::state::failover_state::Server;
 use kingbus_platform::config::units;
@@ -264,7 +265,7 @@ fn option_file(
     let mut option = |name: &str, value: &str| {
         let _ = writeln!(out, "{name}={}", quoted(value));
     };
-    option("host", server.host.trim_matches(['[', ']']));
+    option("host", bare_host(&server.host));
     option("port", &server.port.to_string());
     option("user", &login.user);
     option("password", &login.password);

@@ -11,6 +11,7 @@ use kingbus_admin_api::binlog::all_replicas;
 use kingbus_admin_api::endpoints;
 use kingbus_admin_api::headers::is_loopback;
 use kingbus_admin_api::source::{NewCandidate, NewComparison, Precheck, leaders_source};
+use kingbus_api::input::bare_host;
 use kingbus_api::refusal::ErrorCode;
 use kingbus_api::states::SourceState;
 use kingbus_base::text::printable;
@@ -92,9 +93,7 @@ impl ProvisionWorld {
         let mut nodes = Vec::new();
         for node in &settings.nodes {
             let mut node = server(node)?;
-            if node
-                .host
-                .trim_matches(['[', ']'])
+            if bare_host(&node.host)
                 .parse()
                 .is_ok_and(|ip: IpAddr| ip.is_unspecified())
             {

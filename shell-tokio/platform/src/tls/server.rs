@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::ops::Deref;
 use std::sync::Arc;
 
+use kingbus_api::input::bare_host;
 use kingbus_base::invalid::InvalidValue;
 use rustls::ServerConfig;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -60,7 +61,7 @@ pub fn acceptor_of(
 
 fn own_names(listen: &str, advertised: &[&str]) -> Vec<String> {
     let host = listen.rsplit_once(':').map_or(listen, |(host, _)| host);
-    let host = host.trim_start_matches('[').trim_end_matches(']');
+    let host = bare_host(host);
     let everywhere = host
         .parse::<IpAddr>()
         .is_ok_and(|address| address.is_unspecified());
@@ -71,7 +72,7 @@ fn own_names(listen: &str, advertised: &[&str]) -> Vec<String> {
     } else {
         names.push(host.to_owned());
     }
-    let advertised = advertised.iter().map(|host| host.trim_matches(['[', ']']));
+    let advertised = advertised.iter().map(|host| bare_host(host));
     names.extend(advertised.filter(|host| host.is_ascii()).map(str::to_owned));
     let mut seen = std::collections::BTreeSet::new();
     names.retain(|name| seen.insert(name.clone()));

@@ -10,6 +10,7 @@ use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use kingbus_api::input::bare_host;
 use kingbus_base::types::NodeId;
 use kingbus_base::version::Version;
 use kingbus_node::links::Routes;
@@ -270,7 +271,7 @@ fn name(node: NodeId, mark: &str) -> String {
 /// Strips the port from an address.
 fn host(address: &str) -> &str {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    host.trim_start_matches('[').trim_end_matches(']')
+    bare_host(host)
 }
 
 /// Verifies that a certificate is valid for `name`. The error lists the names that it is valid for.

@@ -9,6 +9,7 @@ use clap::Args;
 use kingbus_admin_api::binlog::RestorePoint;
 use kingbus_admin_api::headers::{host_name, is_loopback};
 use kingbus_api::dump::user_until;
+use kingbus_api::input::bare_host;
 use kingbus_api::streams::{DEFAULT, login_name};
 use kingbus_mysql::StoreAccount;
 use kingbus_platform::config::new_source::NewSource;
@@ -126,7 +127,7 @@ impl ChannelArgs {
         ))?;
         check_replication_password(&password)?;
         Ok(StoreAccount {
-            host: host.trim_matches(['[', ']']).to_owned(),
+            host: bare_host(&host).to_owned(),
             port,
             user: user_until(
                 user,
