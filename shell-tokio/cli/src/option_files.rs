@@ -18,6 +18,25 @@ pub(crate) fn secret(file: Option<&PathBuf>, option: &str, name: &str) -> Result
     Ok(text.map(|text| Secret::new(user_input::secret(&text))))
 }
 
+/// Finds an account's password: in the file of an option, in the first of these variables that is set, in
+/// the local configuration, or at a prompt. Returns `None` if that leaves none.
+pub(crate) fn find_password(
+    account: &str,
+    (file, option): (Option<&PathBuf>, &str),
+    variables: &[&str],
+    configured: Option<Secret>,
+) -> Result<Option<Secret>> {
+    for variable in variables {
+        if let Some(password) = secret(file, option, variable)? {
+            return Ok(Some(password));
+        }
+    }
+    match configured {
+        Some(password) => Ok(Some(password)),
+        None => prompt(&format!("Password of {account}")),
+    }
+}
+
 /// Reads the file named by a command-line option.
 pub(crate) fn text_of(file: &Path, option: &str) -> Result<String> {
     let file = user_input::path(file, std::env::var("HOME").ok());

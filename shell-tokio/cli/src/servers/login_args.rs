@@ -1,13 +1,18 @@
-//! Collects the operator's account on the MySQL servers. It is never stored.
+//! Collects the accounts that a command uses: the operator's on the MySQL servers, and those with which a
+//! server replicates. None is stored.
 
 use std::path::PathBuf;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use clap::Args;
+use kingbus_api::streams::{DEFAULT, login_name};
 use kingbus_platform::config::new_source::NewSource;
+use kingbus_platform::secret::Secret;
+use kingbus_provision::Login;
 
 use super::connections::Connections;
-use crate::option_files::{prompt, secret};
+use crate::client::node_args::NodeArgs;
+use crate::option_files::find_password;
 use crate::servers::tls_args::TlsArgs;
 
 #[derive(Debug, Args)]
@@ -25,23 +30,52 @@ pub(crate) struct LoginArgs {
 
 impl LoginArgs {
     pub(crate) fn connections(&self) -> Result<Connections> {
-        let password = match secret(
-            self.password_file.as_ref(),
-            "--password-file",
-            "KINGBUS_MYSQL_PASSWORD",
-        )? {
-            Some(password) => Some(password),
-            None => prompt(&format!("Password of {} on the MySQL servers", self.user))?,
-        };
+        self.connections_with(None)
+    }
+
+    /// A command's own password variable takes precedence over the common one.
+    pub(crate) fn connections_with(&self, variable: Option<&str>) -> Result<Connections> {
+        let variables = Vec::from_iter(variable.into_iter().chain(["KINGBUS_MYSQL_PASSWORD"]));
+        let account = format!("{} on the MySQL servers", self.user);
+        let file = (self.password_file.as_ref(), "--password-file");
+        let password = find_password(&account, file, &variables, None)?;
         Connections::new(NewSource {
             user: Some(self.user.clone()),
-            password: Some(
-                password
-                    .as_ref()
-                    .map_or("", |password| password.reveal())
-                    .to_owned(),
-            ),
+            password: Some(password.as_ref().map_or("", Secret::reveal).to_owned()),
             ..self.tls.settings()?
         })
     }
+}
+
+/// Returns the login with which a server replicates from the stream's nodes.
+pub(crate) fn node_login(node: &NodeArgs, user: &str, file: Option<&PathBuf>) -> Result<Login> {
+    let stream = node.stream.other().unwrap_or(DEFAULT);
+    let user = login_name(user, stream);
+    let replicas = node.cluster.local_config().map(|config| config.replicas);
+    let replicas = replicas.filter(|replicas| login_name(&replicas.user, stream) == user);
+    let configured = replicas.map(|replicas| replicas.password);
+    replication_login(user, file, "KINGBUS_REPLICAS_PASSWORD", configured)
+}
+
+/// Returns a login with which the source's binlog is read.
+pub(super) fn source_login(node: &NodeArgs, user: String, file: Option<&PathBuf>) -> Result<Login> {
+    let source = node.cluster.local_config().and_then(|config| config.source);
+    let source = source.filter(|source| source.user == user && node.stream.other().is_none());
+    let configured = source.map(|source| source.password);
+    replication_login(user, file, "KINGBUS_SOURCE_PASSWORD", configured)
+}
+
+fn replication_login(
+    user: String,
+    file: Option<&PathBuf>,
+    variable: &str,
+    configured: Option<Secret>,
+) -> Result<Login> {
+    let account = format!("the account {user}");
+    let file = (file, "--replication-password-file");
+    let password = find_password(&account, file, &[variable], configured)?;
+    let password = password
+        .with_context(|| format!("The password of {account} is needed. Set {variable}."))?;
+    let password = password.reveal().to_owned();
+    Ok(Login { user, password })
 }

@@ -16,7 +16,7 @@ use super::{MYSQL_PORT, run, server};
 use crate::client::local_node;
 use crate::client::node_args::NodeArgs;
 use crate::client::note;
-use crate::option_files::{prompt, secret};
+use crate::option_files::find_password;
 use crate::status;
 use crate::terminal::confirm::ConfirmArgs;
 use crate::terminal::output::{Incomplete, message};
@@ -127,11 +127,12 @@ impl PrepareArgs {
             .clone()
             .or_else(|| Some(configured.as_ref()?.user.clone()));
         let user = user.unwrap_or_else(|| ACCOUNT.to_owned());
-        let given = secret(None, "", "KINGBUS_SOURCE_PASSWORD")?;
-        let password = match given.or(configured.map(|source| source.password)) {
-            Some(password) => Some(password),
-            None => prompt(&format!("Password of kingbus's account '{user}'"))?,
-        };
+        let password = find_password(
+            &format!("kingbus's account '{user}'"),
+            (None, ""),
+            &["KINGBUS_SOURCE_PASSWORD"],
+            configured.map(|source| source.password),
+        )?;
         Ok(Account {
             user,
             host: self.account_host.clone(),

@@ -2,10 +2,9 @@
 
 use std::path::PathBuf;
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Result, bail, ensure};
 use clap::{Args, ValueEnum};
 use kingbus_admin_api::endpoints;
-use kingbus_api::streams::{DEFAULT, login_name};
 use kingbus_log::state::failover_state::Server;
 use kingbus_platform::config::user_input;
 use kingbus_platform::secret::Secret;
@@ -16,12 +15,11 @@ use kingbus_provision::{
 use serde_json::json;
 
 use super::compare::{self, LimitArgs};
-use super::login_args::LoginArgs;
+use super::login_args::{LoginArgs, node_login, source_login};
 use super::provision_world::ProvisionWorld;
 use super::{run, server};
 use crate::client::node_args::NodeArgs;
 use crate::client::{Client, note};
-use crate::option_files::{optional_text, prompt, secret};
 use crate::servers::replica_sql::check_replication_password;
 use crate::terminal::confirm::ConfirmArgs;
 use crate::terminal::output::{detail, message};
@@ -157,11 +155,11 @@ impl ReplicaArgs {
     pub(crate) fn detach(self) -> Result<()> {
         let client = self.node.client()?;
         let mut world = ProvisionWorld::new(self.login.connections()?, Some(client.clone()));
-        let login = self.source_login(
-            &client,
-            self.replication_user.clone(),
-            self.replication_password()?,
-        )?;
+        let user = match &self.replication_user {
+            Some(user) => user.clone(),
+            None => source_user(&client)?,
+        };
+        let login = source_login(&self.node, user, self.replication_password_file.as_ref())?;
         let detach = Detach {
             server: self.server.clone(),
             channel: self.channel(login)?,
@@ -178,25 +176,9 @@ impl ReplicaArgs {
         world: &mut ProvisionWorld,
         placement: PlacementArgs,
     ) -> Result<Attach> {
-        let stream = self.node.stream.other().unwrap_or(DEFAULT);
         let settings = client.call(&endpoints::REPLICA_SETTINGS)?.parse()?;
-        let user = login_name(
-            self.replication_user.as_ref().unwrap_or(&settings.user),
-            stream,
-        );
-        let configured = self
-            .node
-            .cluster
-            .local_config()
-            .map(|config| config.replicas);
-        let configured = configured.filter(|replicas| login_name(&replicas.user, stream) == user);
-        let configured = configured.map(|replicas| replicas.password);
-        let login = login(
-            user,
-            self.replication_password()?,
-            "KINGBUS_REPLICAS_PASSWORD",
-            configured,
-        )?;
+        let user = self.replication_user.as_ref().unwrap_or(&settings.user);
+        let login = node_login(&self.node, user, self.replication_password_file.as_ref())?;
         let cluster = world.cluster()?;
         if let Some(node) = cluster.nodes.first() {
             ensure!(
@@ -208,7 +190,7 @@ impl ReplicaArgs {
         }
         // A node never sends the password that it has stored to another server.
         if placement.candidate && candidate_address(world, &self.server)?.is_none() {
-            let own = self.source_login(client, None, None)?;
+            let own = source_login(&self.node, source_user(client)?, None)?;
             // The account may be valid only from the nodes' hosts.
             if world
                 .connections
@@ -235,37 +217,6 @@ impl ReplicaArgs {
         })
     }
 
-    /// Returns an account on the source, which by default is kingbus's own.
-    fn source_login(
-        &self,
-        client: &Client,
-        user: Option<String>,
-        given: Option<Secret>,
-    ) -> Result<Login> {
-        let user = user.unwrap_or(client.call(&endpoints::SOURCE_SETTINGS)?.parse()?.user);
-        let configured = self
-            .node
-            .cluster
-            .local_config()
-            .and_then(|config| config.source);
-        let configured =
-            configured.filter(|source| source.user == user && self.node.stream.other().is_none());
-        login(
-            user,
-            given,
-            "KINGBUS_SOURCE_PASSWORD",
-            configured.map(|source| source.password),
-        )
-    }
-
-    fn replication_password(&self) -> Result<Option<Secret>> {
-        let text = optional_text(
-            &self.replication_password_file,
-            "--replication-password-file",
-        )?;
-        Ok(text.map(|text| Secret::new(user_input::secret(&text))))
-    }
-
     fn channel(&self, login: Login) -> Result<ChannelSettings> {
         check_replication_password(&Secret::new(&*login.password))?;
         let ca = match self.replication_ca.as_deref() {
@@ -282,20 +233,7 @@ impl ReplicaArgs {
     }
 }
 
-/// Takes the first of these passwords that exists, or asks.
-fn login(
-    user: String,
-    given: Option<Secret>,
-    variable: &str,
-    configured: Option<Secret>,
-) -> Result<Login> {
-    let password = match given.or(secret(None, "", variable)?).or(configured) {
-        Some(password) => Some(password),
-        None => prompt(&format!("Password of the account {user}"))?,
-    };
-    let password = password.with_context(|| {
-        format!("The password of the account {user} is needed. Set {variable}.")
-    })?;
-    let password = password.reveal().to_owned();
-    Ok(Login { user, password })
+/// Returns the name of kingbus's own account on the source.
+fn source_user(client: &Client) -> Result<String> {
+    Ok(client.call(&endpoints::SOURCE_SETTINGS)?.parse()?.user)
 }

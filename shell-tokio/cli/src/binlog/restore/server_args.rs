@@ -10,23 +10,20 @@ use kingbus_admin_api::binlog::RestorePoint;
 use kingbus_admin_api::headers::{host_name, is_loopback};
 use kingbus_api::dump::user_until;
 use kingbus_api::input::bare_host;
-use kingbus_api::streams::{DEFAULT, login_name};
 use kingbus_mysql::StoreAccount;
-use kingbus_platform::config::new_source::NewSource;
 use kingbus_platform::config::user_input;
 use kingbus_platform::secret::Secret;
 
 use super::job::Access;
 use crate::client::Client;
 use crate::client::node_args::NodeArgs;
-use crate::option_files::{prompt, secret};
-use crate::servers::connections::Connections;
+use crate::servers::login_args::{LoginArgs, node_login};
 use crate::servers::replica_sql::check_replication_password;
 use crate::servers::server_at;
-use crate::servers::tls_args::TlsArgs;
 
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Server to restore")]
+#[command(mut_arg("user", |user| user.help("An account that can manage replication")))]
 pub(super) struct ServerArgs {
     /// Host of the MySQL server that holds the backup, or is to get it
     #[arg(long, value_name = "HOST[:PORT]", required_unless_present = "data_dir")]
@@ -34,14 +31,8 @@ pub(super) struct ServerArgs {
     /// Its TCP port [default: 3306]
     #[arg(long)]
     port: Option<u16>,
-    /// An account on it that can manage replication
-    #[arg(long, default_value = "root")]
-    user: String,
-    /// File with that account's password [default: KINGBUS_MYSQL_PASSWORD, or a prompt]
-    #[arg(long, value_name = "FILE")]
-    password_file: Option<PathBuf>,
     #[command(flatten)]
-    tls: TlsArgs,
+    login: LoginArgs,
 }
 
 impl ServerArgs {
@@ -51,19 +42,9 @@ impl ServerArgs {
             .as_deref()
             .expect("it is required without --data-dir");
         let address = server_at(host, self.port)?;
-        let file = self.password_file.as_ref();
-        let given = secret(file, "--password-file", "KINGBUS_RESTORE_PASSWORD")?;
-        let password = match given.or(secret(None, "", "KINGBUS_MYSQL_PASSWORD")?) {
-            Some(password) => password,
-            None => {
-                prompt(&format!("Password of {} on {host}", self.user))?.unwrap_or(Secret::new(""))
-            }
-        };
-        let connections = Connections::new(NewSource {
-            user: Some(self.user.clone()),
-            password: Some(password.reveal().to_owned()),
-            ..self.tls.settings()?
-        })?;
+        let connections = self
+            .login
+            .connections_with(Some("KINGBUS_RESTORE_PASSWORD"))?;
         Ok(Access {
             client,
             connections,
@@ -107,33 +88,17 @@ impl ChannelArgs {
             }
             None => (node_host(admin_address, local)?, point.port),
         };
-        let stream = node.stream.other().unwrap_or(DEFAULT);
-        let user = &login_name(
-            self.replication_user.as_ref().unwrap_or(&point.user),
-            stream,
-        );
-        let (option, variable) = ("--replication-password-file", "KINGBUS_REPLICAS_PASSWORD");
-        let configured = || {
-            let replicas = node.cluster.local_config()?.replicas;
-            (login_name(&replicas.user, stream) == *user).then_some(replicas.password)
-        };
-        let given = secret(self.replication_password_file.as_ref(), option, variable)?;
-        let password = match given.or_else(configured) {
-            Some(password) => Some(password),
-            None => prompt(&format!("Password of {user} on the node"))?,
-        };
-        let password = password.with_context(|| format!(
-            "The password of the node's account {user} is needed. Give {option}, or set {variable}."
-        ))?;
-        check_replication_password(&password)?;
+        let user = self.replication_user.as_ref().unwrap_or(&point.user);
+        let login = node_login(node, user, self.replication_password_file.as_ref())?;
+        check_replication_password(&Secret::new(&*login.password))?;
         Ok(StoreAccount {
             host: bare_host(&host).to_owned(),
             port,
             user: user_until(
-                user,
+                &login.user,
                 point.last.as_ref().map(|last| last.scn).unwrap_or_default(),
             ),
-            password: password.reveal().to_owned(),
+            password: login.password,
             compression: None,
         })
     }

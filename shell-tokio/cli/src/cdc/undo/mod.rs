@@ -20,7 +20,6 @@ use kingbus_api::refusal::Refusal;
 use kingbus_api::streams;
 use kingbus_base::fingerprint::Fingerprint;
 use kingbus_base::text::printable;
-use kingbus_platform::config::new_source::NewSource;
 use kingbus_undo::apply::{Apply, Batches, Journal, Selection};
 use kingbus_undo::scan::LineBuffer;
 use kingbus_undo::{CascadeOrder, ColumnName, Obstacle, OnConflict, Options, Plan, Planner};
@@ -31,12 +30,13 @@ use self::spool::Spool;
 use self::state_file::StateFile;
 use crate::client::node_args::NodeArgs;
 use crate::client::{Client, note};
-use crate::option_files::{prompt, secret};
-use crate::servers::connections::Connections;
+use crate::servers::login_args::LoginArgs;
 use crate::servers::server_at;
-use crate::servers::tls_args::TlsArgs;
 use crate::terminal::confirm::ConfirmArgs;
 use crate::terminal::progress;
+
+const USER_HELP: &str = "An account with SELECT, INSERT, UPDATE, DELETE and TRIGGER on the tables";
+const PASSWORD_HELP: &str = "File with that account's password [default: KINGBUS_UNDO_PASSWORD, KINGBUS_MYSQL_PASSWORD, or a prompt]";
 
 #[derive(Debug, Args)]
 pub(crate) struct UndoArgs {
@@ -83,24 +83,18 @@ pub(crate) struct UndoArgs {
 
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Server")]
+#[command(mut_arg("user", |user| user.requires("host").help(USER_HELP)))]
+#[command(mut_arg("password_file", |file| file.requires("host").help(PASSWORD_HELP)))]
 struct ServerArgs {
     /// Execute the SQL instead of printing it. Without a terminal, it needs --yes
     #[arg(long, requires = "host")]
     apply: bool,
     /// The MySQL server. Without --apply, it is only asked for definitions, and by --dry-run for conflicts
-    #[arg(long, value_name = "HOST[:PORT]", requires = "user")]
+    #[arg(long, value_name = "HOST[:PORT]")]
     host: Option<String>,
     /// Its TCP port [default: 3306]
     #[arg(long, requires = "host")]
     port: Option<u16>,
-    /// An account with SELECT, INSERT, UPDATE, DELETE and TRIGGER on the tables
-    #[arg(long, requires = "host")]
-    user: Option<String>,
-    /// File with that account's password [default: KINGBUS_UNDO_PASSWORD, or a prompt]
-    #[arg(long, value_name = "FILE", requires = "host")]
-    password_file: Option<PathBuf>,
-    #[command(flatten)]
-    tls: TlsArgs,
     /// Row changes per transaction
     #[arg(long, value_name = "COUNT", default_value = "1000", requires = "apply")]
     batch_size: NonZeroUsize,
@@ -109,6 +103,8 @@ struct ServerArgs {
     state_file: Option<PathBuf>,
     #[command(flatten)]
     confirm: ConfirmArgs,
+    #[command(flatten)]
+    login: LoginArgs,
 }
 
 impl UndoArgs {
@@ -248,28 +244,11 @@ impl UndoArgs {
 
 impl ServerArgs {
     fn connect(&self) -> Result<Option<Server>> {
-        let Some((host, user)) = self.host.clone().zip(self.user.clone()) else {
+        let Some(host) = &self.host else {
             return Ok(None);
         };
-        let password = match secret(
-            self.password_file.as_ref(),
-            "--password-file",
-            "KINGBUS_UNDO_PASSWORD",
-        )? {
-            None => prompt(&format!("Password of {user} on {host}"))?,
-            given => given,
-        };
-        let password = Some(
-            password
-                .map(|one| one.reveal().to_owned())
-                .unwrap_or_default(),
-        );
-        let connections = Connections::new(NewSource {
-            user: Some(user),
-            password,
-            ..self.tls.settings()?
-        })?;
-        Server::connect(&connections, server_at(&host, self.port)?).map(Some)
+        let connections = self.login.connections_with(Some("KINGBUS_UNDO_PASSWORD"))?;
+        Server::connect(&connections, server_at(host, self.port)?).map(Some)
     }
 }
 
