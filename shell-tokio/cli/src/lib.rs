@@ -11,6 +11,7 @@ pub mod help;
 mod init;
 mod offline;
 mod option_files;
+mod runtime;
 mod servers;
 mod settings;
 mod source;

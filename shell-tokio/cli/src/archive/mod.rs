@@ -159,10 +159,7 @@ pub(crate) fn open(mut given: config::Archive, key_file: Option<&Path>) -> Resul
 
 /// Runs a command's future to completion on a new runtime.
 pub(crate) fn block_on<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build();
-    runtime.context("Cannot start the runtime")?.block_on(work)
+    crate::runtime::new()?.block_on(work)
 }
 
 /// Returns the archive's files, including the archived part of the open file, and the problems that

@@ -103,9 +103,7 @@ impl CreateArgs {
         };
         let mut attempt = Attempt {
             world: ProvisionWorld::new(connections, Some(client.clone())),
-            runtime: tokio::runtime::Builder::new_current_thread()
-                .enable_all()
-                .build()?,
+            runtime: crate::runtime::new()?,
             client,
             bucket,
             upload: None,

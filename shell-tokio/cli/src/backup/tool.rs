@@ -1,7 +1,7 @@
 //! Runs a backup tool, and streams its output to the archive.
 
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use kingbus_archive_storage::BackupUpload;
@@ -20,8 +20,6 @@ pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(3_600);
 
 const READ_BYTES: usize = 1 << 20;
 
-const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
-
 /// Runs a tool to its end, and passes its output to `upload` and to `each`. It has `start_timeout` for its
 /// first byte. Returns when that came, in Unix seconds.
 pub(super) async fn stream(
@@ -38,7 +36,8 @@ pub(super) async fn stream(
     // The default of 64 kB would stop the tool whenever a block is compressed. It is only an optimization.
     let _ = rustix::pipe::fcntl_setpipe_size(&output, READ_BYTES);
     let mut buffer = vec![0; READ_BYTES];
-    let (mut total, mut first_s, mut shown) = (0, None, Instant::now());
+    let mut total = 0;
+    let mut first_s = None;
     loop {
         let limit = first_s.map_or(start_timeout, |_| STALL_TIMEOUT);
         let len = timeout(limit, output.read(&mut buffer))
@@ -57,10 +56,7 @@ pub(super) async fn stream(
         each(&buffer[..len]);
         upload.take(&buffer[..len]).await?;
         total += len as u64;
-        if shown.elapsed() >= PROGRESS_INTERVAL {
-            shown = Instant::now();
-            progress::show(&format!("{} backed up", units::bytes(total)));
-        }
+        progress::update(&format!("{} backed up", units::bytes(total)));
     }
     progress::show("");
     let ended = timeout(STALL_TIMEOUT, child.wait()).await;

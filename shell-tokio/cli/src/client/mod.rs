@@ -17,7 +17,7 @@ use std::marker::PhantomData;
 use std::sync::{Arc, Once};
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, anyhow};
+use anyhow::{Result, anyhow};
 use bytes::Bytes;
 use kingbus_admin_api::headers::{
     EVENT_STREAM, LAST_EVENT_ID, UNUSED_DEFAULT, USER_HEADER, host_name,
@@ -160,10 +160,7 @@ impl Client {
             }
         };
         let http = http.map_err(|error| anyhow!("--ca: {}", http_error::describe(&error)))?;
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()
-            .context("cannot start the async runtime")?;
+        let runtime = crate::runtime::new()?;
         Ok(Client {
             tls_name: match is_cluster || !is_name {
                 true => ANY_NODE.to_owned(),

@@ -7,6 +7,7 @@ use kingbus_admin_api::request::Request;
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::states::OperationState;
 
+use super::polling::Poll;
 use super::{Client, ClientError};
 
 /// Starts an operation and waits for it to finish. Returns its result text, or its error.
@@ -31,10 +32,11 @@ fn wait_for_operation(
     start: &Request<Operation>,
     progress: &dyn Fn(),
 ) -> Result<String, ClientError> {
-    let poll = endpoints::OPERATION.of(client.call_once(start)?.parse()?.id);
+    let request = endpoints::OPERATION.of(client.call_once(start)?.parse()?.id);
+    let mut poll = Poll::start();
     loop {
-        std::thread::sleep(std::time::Duration::from_millis(200));
-        let now = client.call_once(&poll)?.parse()?;
+        poll.pause();
+        let now = client.call_once(&request)?.parse()?;
         let text = now.text.unwrap_or_default();
         match now.state {
             OperationState::Running => progress(),

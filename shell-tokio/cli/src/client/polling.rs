@@ -1,4 +1,4 @@
-//! Follows the progress of a change that the cluster has accepted, even if the node is briefly unavailable.
+//! Paces the commands that wait for the cluster.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -11,19 +11,45 @@ use super::ClientError;
 /// Enough for the node to restart.
 const OUTAGE_MAX: Duration = Duration::from_secs(30);
 
-const PAUSE: Duration = Duration::from_millis(200);
+/// The pause doubles from the first to the longest, so that a quick result is seen quickly.
+const PAUSE_FIRST: Duration = Duration::from_millis(50);
+const PAUSE_MAX: Duration = Duration::from_millis(400);
+
+/// The pauses between the reads of one wait.
+pub(crate) struct Poll {
+    began: Instant,
+    pause: Duration,
+}
+
+impl Poll {
+    pub(crate) fn start() -> Poll {
+        Poll {
+            began: Instant::now(),
+            pause: PAUSE_FIRST,
+        }
+    }
+
+    pub(crate) fn is_over(&self, timeout: Duration) -> bool {
+        self.began.elapsed() >= timeout
+    }
+
+    pub(crate) fn pause(&mut self) {
+        sleep(self.pause);
+        self.pause = (self.pause * 2).min(PAUSE_MAX);
+    }
+}
 
 /// Repeats a read until the node responds. `check` tells the user where to look if it does not.
 pub(crate) fn poll_after_change<T>(
     check: &str,
     mut read: impl FnMut() -> Result<T, ClientError>,
 ) -> Result<T> {
-    let deadline = Instant::now() + OUTAGE_MAX;
+    let mut poll = Poll::start();
     loop {
         match read() {
             Ok(value) => return Ok(value),
-            Err(error) if error.code() == ErrorCode::Unavailable && Instant::now() < deadline => {
-                sleep(PAUSE)
+            Err(error) if error.code() == ErrorCode::Unavailable && !poll.is_over(OUTAGE_MAX) => {
+                poll.pause()
             }
             Err(error) => bail!(
                 "The change has started, but its progress is unknown: {error}\nCheck {check}."

@@ -19,7 +19,7 @@ use super::members_preview::{check_demotion, drain_stall, removal, replacement};
 use super::stop_check::StopCheckArgs;
 use super::stream;
 use crate::client::node_args::{ClusterArgs, NodeArgs};
-use crate::client::polling::poll_after_change;
+use crate::client::polling::{Poll, poll_after_change};
 use crate::client::{Client, ClientError, Json, note};
 use crate::status::{fetch_status, text};
 use crate::terminal::confirm::ConfirmArgs;
@@ -357,10 +357,11 @@ fn replace(
 
 /// Requests a rejoin and waits for the node's new ID. The node does the rest automatically.
 fn rejoin(client: &Client) -> Result<()> {
-    let (old, begun) = (client.get(&endpoints::STATUS)?.status.node, Instant::now());
+    let old = client.get(&endpoints::STATUS)?.status.node;
+    let mut poll = Poll::start();
     client.call(&endpoints::REJOIN)?;
-    while begun.elapsed() < REJOIN_TIMEOUT {
-        sleep(PAUSE);
+    while !poll.is_over(REJOIN_TIMEOUT) {
+        poll.pause();
         // The node does not respond while it restarts.
         if let Ok(Status { node, .. }) = client.get(&endpoints::STATUS).map(|now| now.status)
             && node != old

@@ -1,6 +1,5 @@
 //! Implements `kingbus streams`, and the draining of nodes.
 
-use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
@@ -24,7 +23,7 @@ use super::stream_preview;
 use super::stream_rollback::roll_back;
 use crate::booleans::BooleanArg as _;
 use crate::client::node_args::ClusterArgs;
-use crate::client::polling::poll_after_change;
+use crate::client::polling::{Poll, poll_after_change};
 use crate::client::response;
 use crate::client::{Client, note};
 use crate::source::SourceArgs;
@@ -34,8 +33,6 @@ use crate::status::streams::{self, joined};
 use crate::terminal::confirm::ConfirmArgs;
 use crate::terminal::output::{Incomplete, done, json_only, message};
 use crate::terminal::stall::StallArgs;
-
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A new stream has a leader and has tried its source within this time, even if one of its nodes fails.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -232,7 +229,7 @@ impl Target {
             quota_bytes: settings.quota,
         };
         client.call(&endpoints::CREATE_STREAM.body(&body))?;
-        let deadline = Instant::now() + CREATE_TIMEOUT;
+        let mut poll = Poll::start();
         loop {
             let all = overview_after_change(&client)?;
             let stream = self.find(&all)?;
@@ -264,7 +261,7 @@ impl Target {
                         roll_back(&self.cluster, stream)
                     );
                 }
-                _ if Instant::now() >= deadline => {
+                _ if poll.is_over(CREATE_TIMEOUT) => {
                     json_only(&json!(stream))?;
                     bail!(Incomplete(format!(
                         "The stream '{name}' exists, but is not ready. Its first election needs a quorum \
@@ -272,7 +269,7 @@ impl Target {
                     )));
                 }
                 _ => {
-                    sleep(POLL_INTERVAL);
+                    poll.pause();
                     continue;
                 }
             };
@@ -415,6 +412,7 @@ fn wait(
     client: &Client,
     pending: impl Fn(&Overview) -> Result<Option<String>>,
 ) -> Result<Overview> {
+    let mut poll = Poll::start();
     let mut reminder = Instant::now();
     loop {
         let all = overview_after_change(client)?;
@@ -436,7 +434,7 @@ fn wait(
             note(&format!("{text}. This continues if you press Ctrl-C."));
             reminder += REMINDER_PAUSE;
         }
-        sleep(POLL_INTERVAL);
+        poll.pause();
     }
 }
 

@@ -14,7 +14,7 @@ mod source_args;
 
 use std::path::PathBuf;
 
-use anyhow::{Context as _, Result, anyhow, bail};
+use anyhow::{Result, anyhow, bail};
 use clap::Args;
 use kingbus_ingest::check;
 use kingbus_platform::config::ADMIN_DEFAULT;
@@ -175,10 +175,7 @@ impl Outcome {
     /// Tests the source until the test passes or the user chooses to write the configuration
     /// anyway. Returns the source's version if the test passed.
     fn try_source(&mut self, args: &SourceArgs, questions: &Questions) -> Result<Option<String>> {
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()
-            .context("cannot start the async runtime")?;
+        let runtime = crate::runtime::new()?;
         loop {
             let config = self.read()?;
             let Some(source) = config.source.as_ref().filter(|_| args.is_checked()) else {

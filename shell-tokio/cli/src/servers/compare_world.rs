@@ -1,6 +1,6 @@
 //! Performs the I/O of a comparison.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::Result;
 use kingbus_admin_api::cdc::WantedChanges;
@@ -25,14 +25,11 @@ const TIMEOUT: Duration = Duration::from_secs(600);
 /// The same limit as for a row change.
 const ROW_BYTES_MAX: usize = 64 << 20;
 
-const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
-
 pub(crate) struct CompareWorld<'a> {
     client: &'a Client,
     /// The source, and the replica.
     connections: [&'a Connections; 2],
     links: [Link; 2],
-    shown: Instant,
 }
 
 struct Link {
@@ -63,7 +60,6 @@ impl<'a> CompareWorld<'a> {
                 replica.clone(),
             ]
             .map(link),
-            shown: Instant::now(),
         })
     }
 
@@ -115,10 +111,7 @@ impl Io for CompareWorld<'_> {
     }
 
     fn progress(&mut self, text: &str) {
-        if self.shown.elapsed() >= PROGRESS_INTERVAL {
-            self.shown = Instant::now();
-            progress::show(&printable(text));
-        }
+        progress::update(&printable(text));
     }
 }
 

@@ -37,13 +37,10 @@ pub(crate) struct Connection {
 
 impl Connections {
     pub(crate) fn new(settings: NewSource) -> Result<Connections> {
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build();
         Ok(Connections {
             settings,
             keys: Keys::new(&Secret::new(hex::encode(os::random::<[u8; 32]>()))),
-            runtime: Rc::new(runtime.context("cannot start the async runtime")?),
+            runtime: Rc::new(crate::runtime::new()?),
         })
     }
 
@@ -158,7 +155,7 @@ impl Io for Connection {
     }
 
     fn progress(&mut self, text: &str) {
-        progress::show(text);
+        progress::update(text);
     }
 }
 

@@ -6,7 +6,6 @@ use std::io::{ErrorKind, Read, Write};
 use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use kingbus_api::input::bare_host;
@@ -21,8 +20,6 @@ use crate::terminal::progress;
 
 /// The last line of a dump is within this many bytes of its end.
 const TAIL_BYTES: usize = 256;
-
-const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A client that loads a dump without logging it.
 pub(crate) struct Loader {
@@ -235,7 +232,6 @@ fn copy(mut from: impl Read, to: &mut Loader) -> Result<Vec<u8>> {
     let mut buffer = vec![0; 256 << 10];
     let mut tail = Vec::new();
     let mut total = 0;
-    let mut shown = Instant::now();
     loop {
         let len = from.read(&mut buffer)?;
         if len == 0 {
@@ -245,10 +241,7 @@ fn copy(mut from: impl Read, to: &mut Loader) -> Result<Vec<u8>> {
         tail.extend_from_slice(&buffer[len.saturating_sub(TAIL_BYTES)..len]);
         tail.drain(..tail.len().saturating_sub(TAIL_BYTES));
         total += len as u64;
-        if shown.elapsed() >= PROGRESS_INTERVAL {
-            shown = Instant::now();
-            progress::show(&format!("{} loaded", units::bytes(total)));
-        }
+        progress::update(&format!("{} loaded", units::bytes(total)));
     }
 }
 

@@ -26,6 +26,7 @@ use kingbus_source::Reply;
 use super::connections::{Connection, Connections, lost, now_ms};
 use super::{dump, salvage, server};
 use crate::client::Client;
+use crate::client::polling::Poll;
 use crate::client::remote_files::RemoteFile;
 use crate::status::fetch_status;
 use crate::terminal::output::detail;
@@ -214,7 +215,7 @@ impl Io for ProvisionWorld {
     }
 
     fn progress(&mut self, text: &str) {
-        progress::show(text);
+        progress::update(text);
     }
 }
 
@@ -266,10 +267,11 @@ pub(crate) fn source_address(host: Option<&String>, port: Option<u16>) -> Result
 
 /// A node notices the disconnect only after a moment, and refuses to forget a connected replica.
 fn forget_replica(client: &Client, server_id: u32) -> Result<()> {
-    const ATTEMPTS: u32 = 20;
+    const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(10);
     /// The next health report tells the leader, and its next health check updates its roster.
     const ROSTER_DELAY: Duration = Duration::from_secs(3);
-    for _ in 0..ATTEMPTS {
+    let mut poll = Poll::start();
+    while !poll.is_over(DISCONNECT_TIMEOUT) {
         let status = fetch_status(client)?.status;
         let connected = all_replicas(&status);
         if connected
@@ -278,7 +280,7 @@ fn forget_replica(client: &Client, server_id: u32) -> Result<()> {
         {
             break;
         }
-        std::thread::sleep(Duration::from_millis(500));
+        poll.pause();
     }
     std::thread::sleep(ROSTER_DELAY);
     // Not every replica is in the roster, and a refused request is a warning in the timeline.

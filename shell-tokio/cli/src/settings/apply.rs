@@ -3,8 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
@@ -20,6 +19,7 @@ use super::fetch;
 use super::file::{Mistake, SettingsFile, server_name};
 use crate::client::fleet::Fleet;
 use crate::client::node_args::NodeArgs;
+use crate::client::polling::Poll;
 use crate::client::{Client, ClientError, note};
 use crate::source::policy;
 use crate::status::{keeps_failing, wait_until_streaming};
@@ -28,7 +28,6 @@ use crate::terminal::output::{Incomplete, detail, done};
 
 /// A new stream has a leader within this time.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(30);
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Args)]
 pub(crate) struct ApplyArgs {
@@ -239,10 +238,10 @@ impl ApplyArgs {
     }
 
     fn await_stream(&self, name: &str) -> Result<Client> {
-        let deadline = Instant::now() + CREATE_TIMEOUT;
+        let mut poll = Poll::start();
         loop {
             match Fleet::open(&self.node.cluster).and_then(|fleet| locate(&fleet, name)) {
-                Err(_) if Instant::now() < deadline => sleep(POLL_INTERVAL),
+                Err(_) if !poll.is_over(CREATE_TIMEOUT) => poll.pause(),
                 found => return found.context("the stream was created, but has not started"),
             }
         }

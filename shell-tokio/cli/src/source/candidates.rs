@@ -1,6 +1,6 @@
 //! Implements `kingbus candidates`.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
@@ -12,6 +12,7 @@ use super::failover::last_summary;
 use super::precheck::store_settings;
 use super::{ConnectionArgs, failover_text};
 use crate::client::node_args::NodeArgs;
+use crate::client::polling::Poll;
 use crate::client::response;
 use crate::client::{Client, Json};
 use crate::terminal::output::message;
@@ -117,7 +118,7 @@ impl CandidatesCommand {
 
 /// Returns the failover status once every server has been checked.
 pub(crate) fn checked_status(client: &Client) -> Result<Json<FailoverStatus>> {
-    let start = Instant::now();
+    let mut poll = Poll::start();
     loop {
         let value = client.call(&endpoints::CANDIDATES)?;
         let is_pending = value.parse().is_ok_and(|status| {
@@ -126,9 +127,9 @@ pub(crate) fn checked_status(client: &Client) -> Result<Json<FailoverStatus>> {
                 .chain(&status.source_blockers)
                 .any(|check| check.code == CheckCode::NotChecked)
         });
-        if !is_pending || start.elapsed() > FIRST_CHECK_TIMEOUT {
+        if !is_pending || poll.is_over(FIRST_CHECK_TIMEOUT) {
             return Ok(value);
         }
-        std::thread::sleep(Duration::from_millis(100));
+        poll.pause();
     }
 }

@@ -1,7 +1,6 @@
 //! Implements `kingbus failover enable`, `set` and `disable`.
 
-use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::{ArgGroup, Args};
@@ -13,6 +12,7 @@ use kingbus_api::input::duration;
 use super::failover_text;
 use crate::booleans::BooleanArg as _;
 use crate::client::node_args::NodeArgs;
+use crate::client::polling::Poll;
 use crate::client::{Client, note};
 use crate::terminal::output::{Incomplete, in_own_stream, message};
 
@@ -197,10 +197,10 @@ fn warnings(before: &FailoverStatus, policy: &NewFailover) -> Vec<String> {
 fn fence_warning(client: &Client) -> Option<String> {
     const NEXT_CHECK: Duration = Duration::from_millis(3_500);
     const NEXT_REPORT: Duration = Duration::from_millis(1_200);
-    let start = Instant::now();
+    let mut poll = Poll::start();
     loop {
         let status = client.get(&endpoints::CANDIDATES).ok()?;
-        if status.candidates.is_empty() && start.elapsed() > NEXT_REPORT {
+        if status.candidates.is_empty() && poll.is_over(NEXT_REPORT) {
             let text = "there is no candidate yet. Add one, and check the fence with `kingbus candidates`. \
                         Without a fence, a failover would lose the writes of a source that is cut off.";
             return Some(text.to_owned());
@@ -208,12 +208,12 @@ fn fence_warning(client: &Client) -> Option<String> {
         if status.failover_fence != Fence::None {
             return None;
         }
-        if start.elapsed() > NEXT_CHECK {
+        if poll.is_over(NEXT_CHECK) {
             return status
                 .fence_risk
                 .map(|risk| format!("there is no fence. {risk}"));
         }
-        sleep(Duration::from_millis(100));
+        poll.pause();
     }
 }
 

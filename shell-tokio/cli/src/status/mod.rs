@@ -7,7 +7,7 @@ pub(crate) mod text;
 
 use std::io::IsTerminal as _;
 use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
 use clap::Args;
@@ -24,6 +24,7 @@ use super::client::node_args::NodeArgs;
 use super::client::response;
 use super::client::{Client, note};
 use super::terminal::output::{in_own_stream, is_json, json_only, pretty, say};
+use crate::client::polling::Poll;
 
 /// Refresh interval of `--watch`.
 const PAUSE: Duration = Duration::from_secs(2);
@@ -31,7 +32,6 @@ const PAUSE: Duration = Duration::from_secs(2);
 /// Timeout and polling interval while waiting for a new source to stream.
 const STREAMING_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_TIMEOUT: Duration = Duration::from_secs(3);
-const STREAMING_POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// For about a second, the source can count kingbus's previous connection as another replica.
 const STANDBY_RECHECK_DELAY: Duration = Duration::from_secs(2);
 
@@ -132,7 +132,7 @@ impl StatusArgs {
 
 /// Whether the source is refused, or still fails after it has had time to catch up with the cluster.
 pub(crate) fn keeps_failing(client: &Client) -> bool {
-    let until = Instant::now() + RETRY_TIMEOUT;
+    let mut poll = Poll::start();
     while let Ok(NodeStatus { status, .. }) = fetch_status(client) {
         let source = leaders_source(&status);
         if source.refused {
@@ -141,10 +141,10 @@ pub(crate) fn keeps_failing(client: &Client) -> bool {
         if source.error.is_none() || source.state == SourceState::Paused {
             return false;
         }
-        if Instant::now() >= until {
+        if poll.is_over(RETRY_TIMEOUT) {
             return source.state != SourceState::Streaming;
         }
-        sleep(STREAMING_POLL_INTERVAL);
+        poll.pause();
     }
     false
 }
@@ -152,18 +152,18 @@ pub(crate) fn keeps_failing(client: &Client) -> bool {
 /// Waits until the leader has noticed that semi-sync was enabled or disabled on the source, so that the next
 /// command says correctly whether it blocks commits.
 pub(crate) fn wait_for_semi_sync(client: &Client, is_on: bool) {
-    let until = Instant::now() + PROBE_TIMEOUT;
+    let mut poll = Poll::start();
     while let Ok(NodeStatus { status, .. }) = fetch_status(client)
         && leaders_source(&status).semi_sync_enabled == Some(!is_on)
-        && Instant::now() < until
+        && !poll.is_over(PROBE_TIMEOUT)
     {
-        sleep(STREAMING_POLL_INTERVAL);
+        poll.pause();
     }
 }
 
 /// Waits briefly for a new source to stream, and describes the outcome.
 pub(crate) fn wait_until_streaming(client: &Client) -> String {
-    let until = Instant::now() + STREAMING_TIMEOUT;
+    let mut poll = Poll::start();
     // The leader reports once a second. Ignore reports from before the change.
     let mut named_at = None;
     loop {
@@ -193,11 +193,11 @@ pub(crate) fn wait_until_streaming(client: &Client) -> String {
                         source test`.\n"
                     .to_owned();
             }
-            (state, _) if Instant::now() >= until => {
+            (state, _) if poll.is_over(STREAMING_TIMEOUT) => {
                 let state = state.map_or("not connected yet", SourceState::as_str);
                 return format!("Source state: {state}. Check `kingbus status`.\n");
             }
-            (_, _) => sleep(STREAMING_POLL_INTERVAL),
+            (_, _) => poll.pause(),
         }
     }
 }

@@ -15,9 +15,7 @@ pub(crate) fn say_on_interrupt(text: impl Into<String>) {
     let text = text.into();
     INSTALLED.call_once(|| {
         std::thread::spawn(move || {
-            let runtime = tokio::runtime::Builder::new_current_thread()
-                .enable_io()
-                .build();
+            let runtime = crate::runtime::new();
             let interrupted = async { signal(SignalKind::interrupt()).ok()?.recv().await };
             if runtime.is_ok_and(|runtime| runtime.block_on(interrupted).is_some()) {
                 note(&format!("\n{text}"));

@@ -100,9 +100,7 @@ impl Terminal {
 pub(crate) fn handle_interrupt(terminal: Option<&Terminal>) {
     let usual = terminal.map(|terminal| terminal.usual.clone());
     std::thread::spawn(move || {
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_io()
-            .build();
+        let runtime = crate::runtime::new();
         let Ok(runtime) = runtime else { return };
         let interrupted = async { signal(SignalKind::interrupt()).ok()?.recv().await };
         if runtime.block_on(interrupted).is_none() {

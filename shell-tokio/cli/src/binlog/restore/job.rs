@@ -1,10 +1,8 @@
 //! Performs the phases of a restore on one server. Searches and prompts can take long, so each phase has a
 //! connection of its own.
 
-use std::io::{IsTerminal, stderr};
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, anyhow};
 use kingbus_admin_api::binlog::{Place, RestorePoint};
@@ -32,10 +30,7 @@ use crate::client::{Client, note};
 use crate::servers::connections::{Connection, Connections};
 use crate::servers::dump::{Loader, find_tools};
 use crate::status::fetch_status;
-use crate::terminal::progress::{self, show};
-
-/// The interval between progress lines when they go to a file.
-const LOG_INTERVAL: Duration = Duration::from_secs(10);
+use crate::terminal::progress;
 
 /// A server and the way to it.
 pub(crate) struct Access {
@@ -290,28 +285,20 @@ fn service_tables_line(tables: &ServiceTables) -> String {
 
 /// Shows the progress until the server has reached the target.
 fn follow(restore: &mut Restore<'_>) -> Result<()> {
-    let mut logged = Instant::now();
-    let followed = restore.follow(
-        |Progress {
-             applied,
-             total,
-             left_s,
-         }| {
-            let percent = u128::from(applied) * 100 / u128::from(total);
-            let left = left_s.map(|seconds| format!(", about {} left", clock_time(seconds)));
-            let line = format!(
-                "{applied} of {total} transactions ({percent} %){}",
-                left.unwrap_or_default()
-            );
-            if stderr().is_terminal() {
-                show(&line);
-            } else if logged.elapsed() >= LOG_INTERVAL {
-                logged = Instant::now();
-                note(&line);
-            }
-        },
-    );
-    show("");
+    let followed = restore.follow(|progress| {
+        let Progress {
+            applied,
+            total,
+            left_s,
+        } = progress;
+        let percent = u128::from(applied) * 100 / u128::from(total);
+        let left = left_s.map(|seconds| format!(", about {} left", clock_time(seconds)));
+        progress::update_or_log(&format!(
+            "{applied} of {total} transactions ({percent} %){}",
+            left.unwrap_or_default()
+        ));
+    });
+    progress::show("");
     Ok(followed?)
 }
 
