@@ -162,6 +162,9 @@ impl Attach {
 
     pub(crate) fn enter_service(&self, target: &Inspection, plan: &mut Plan) {
         let (server, seen) = (&target.server, &target.seen);
+        if !self.is_forced {
+            plan.call(server, "Check that it has no errant GTIDs", refuse_errant);
+        }
         if target.is_candidate() {
             plan.task(server, "Leave maintenance mode", Task::Maintenance(false));
         } else if !self.as_candidate {
@@ -171,6 +174,16 @@ impl Attach {
         let line = format!("{} = ON", seen.dialect().fence_variable());
         settings::note_option_file(plan, server, seen, &line);
     }
+}
+
+/// Since the plan was made, a client may have written to the server, or its old source may have sent it a
+/// transaction that a failover has discarded.
+fn refuse_errant(world: &mut dyn World, server: &Server) -> Result<(), Error> {
+    let errant = Inspection::of(world, server)?.errant();
+    if errant.is_empty() {
+        return Ok(());
+    }
+    Err(Problem::Errant(gtids(&errant)).of(server))
 }
 
 /// Keeps a failover from choosing a candidate that is being changed. The cluster refuses this for the source.
