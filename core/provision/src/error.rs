@@ -212,6 +212,11 @@ pub enum Problem {
          --erase-database."
     )]
     UncertainData(String),
+    #[error(
+        "has the database {0} and logs no GTIDs, so it may have writes that kingbus can neither find nor \
+         save. To erase them, name each database with --erase-database."
+    )]
+    WritesWithoutGtids(String),
     #[error("also replicates from {0}, so it has unrelated data. Remove that channel first.")]
     OtherChannel(String),
     #[error(

@@ -68,7 +68,17 @@ fn locate(world: &mut dyn World, target: &Inspection) -> Result<(Option<Salvage>
         }
     }
     purged.union(&errant.intersection(&target.seen.purged));
-    let ends = errant.ranges().map(|(tsid, _, gno)| Gtid { tsid, gno });
+    let mut logged = errant.clone();
+    if target.seen.is_mariadb() {
+        // After RESET MASTER or a load, `gtid_slave_pos` names transactions that the binlog does not have.
+        let mut binlog = GtidSet::new();
+        for last in target.seen.binlog_state.state() {
+            binlog.add_range(last.tsid, 1, last.gno);
+        }
+        logged = errant.intersection(&binlog);
+        purged.union(&errant.minus(&binlog));
+    }
+    let ends = logged.ranges().map(|(tsid, _, gno)| Gtid { tsid, gno });
     let expected: GtidSet = ends.filter(|gtid| !purged.contains(gtid)).collect();
     let salvage = (!expected.is_empty()).then(|| Salvage {
         server: server.clone(),

@@ -6,8 +6,8 @@ use kingbus_mysql::{Observation, Reader, SessionError, on, printable, require};
 use crate::attach::require_replication_privileges;
 use crate::error::{Error, Problem};
 use crate::inspection::Inspection;
-use crate::marker;
 use crate::world::World;
+use crate::{marker, settings};
 
 /// Returns the server's databases, if all of them may be erased.
 pub(super) fn check(
@@ -36,7 +36,10 @@ pub(super) fn check(
     let is_loading = marker::of_dump(world, server)? == Some(false) && !seen.is_writable();
     databases.retain(|name| name != marker::DATABASE);
     databases.sort();
-    if is_loading {
+    // After the erasure, MariaDB numbers a client's write from 1, which can pass for a purged transaction.
+    let has_hidden_writes =
+        !target.history.is_shared_by(seen) && !target.errant().contains_set(&seen.binlog_state);
+    if is_loading && !has_hidden_writes {
         return Ok(databases);
     }
     if let Some(first) = first_with_tables(world, server, &databases)? {
@@ -51,14 +54,19 @@ pub(super) fn check(
             return Err(target.problem(Problem::MayBePrimary));
         }
     }
-    if !target.is_known() {
+    let logs_gtids = !settings::is_before(seen, "ON_PERMISSIVE");
+    if !target.is_known() || !logs_gtids {
         let unnamed: Vec<String> = databases
             .iter()
             .filter(|name| !erased.contains(name))
             .cloned()
             .collect();
         if let Some(name) = first_with_tables(world, server, &unnamed)? {
-            return Err(target.problem(Problem::UncertainData(printable(&name))));
+            return Err(target.problem(if logs_gtids {
+                Problem::UncertainData(printable(&name))
+            } else {
+                Problem::WritesWithoutGtids(printable(&name))
+            }));
         }
     }
     let expected = on(world, &target.cluster.source).databases()?;
