@@ -28,7 +28,7 @@ pub(crate) fn blockers(server: &Server<'_>, target: &Target, settings: &Settings
     if let Some(blocker) = identity_blocker(seen, target) {
         return vec![blocker];
     }
-    let mut all = backup_blockers(server, target, settings.allows_local_changes);
+    let mut all = backup_blockers(server, target, settings);
     // The applier of an interrupted restore logs a transaction before it advances its position.
     if !server.channel().is_some_and(|channel| channel.applier) {
         all.extend(mariadb::binlog_blocker(
@@ -82,29 +82,15 @@ pub(crate) fn local_gtids(seen: &Observation, target: &Target) -> GtidSet {
     local
 }
 
-fn backup_blockers(
-    server: &Server<'_>,
-    target: &Target,
-    allows_local_changes: bool,
-) -> Vec<String> {
+fn backup_blockers(server: &Server<'_>, target: &Target, settings: &Settings) -> Vec<String> {
     let (executed, mut all) = (&server.seen.executed, Vec::new());
     let local = local_gtids(&server.seen, target);
     all.extend(later_blocker(&executed.minus(&local), target));
-    if !local.is_empty() && server.seen.is_mariadb() {
-        all.push(format!(
-            "The server has logged transactions of its own, up to {}. If they came from loading the backup, \
-             run RESET MASTER and load it again with sql_log_bin = 0.",
-            shown(&local)
-        ));
-    } else if !local.is_empty() && !allows_local_changes {
-        all.push(format!(
-            "The server has transactions that are not from this binlog: {}. Check that the backup is of \
-             this source. If they are harmless, such as the creation of an account, use \
-             --allow-local-changes.",
-            shown(&local)
-        ));
-    }
-    if server.has_databases && !executed.intersects(&target.known) && !allows_local_changes {
+    all.extend(local_blocker(&server.seen, target, settings));
+    // The backup of a server that has only just got GTIDs has none.
+    let may_lack_gtids =
+        settings.allows_local_changes || settings.is_position_confirmed && executed.is_empty();
+    if server.has_databases && !executed.intersects(&target.known) && !may_lack_gtids {
         let remedy = match server.seen.is_mariadb() {
             true => {
                 "gtid_slave_pos to the backup's position (mariadb-dump does with --gtid --master-data)"
@@ -122,6 +108,32 @@ fn backup_blockers(
         all.extend(gap_blocker(executed, target));
     }
     all
+}
+
+pub(crate) fn local_blocker(
+    seen: &Observation,
+    target: &Target,
+    settings: &Settings,
+) -> Option<String> {
+    let local = local_gtids(seen, target);
+    if local.is_empty() {
+        return None;
+    }
+    if seen.is_mariadb() {
+        return Some(format!(
+            "The server has logged transactions of its own, up to {}. If they came from loading the backup, \
+             run RESET MASTER and load it again with sql_log_bin = 0.",
+            shown(&local)
+        ));
+    }
+    (!settings.allows_local_changes).then(|| {
+        format!(
+            "The server has transactions that are not from this binlog: {}. Check that the backup is of \
+             this source. If they are harmless, such as the creation of an account, use \
+             --allow-local-changes.",
+            shown(&local)
+        )
+    })
 }
 
 pub(crate) fn later_blocker(executed: &GtidSet, target: &Target) -> Option<String> {

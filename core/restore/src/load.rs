@@ -6,10 +6,10 @@ use kingbus_binlog::gtid::GtidSet;
 use kingbus_mysql::{is_user_database, printable};
 use kingbus_source::Release;
 
-use crate::checks::{channel_blockers, identity_blocker, refuse, server_blockers};
+use crate::checks::{channel_blockers, identity_blocker, local_blocker, refuse, server_blockers};
 use crate::error::RestoreError;
 use crate::server::Server;
-use crate::{Target, mariadb, series};
+use crate::{Settings, Target, mariadb, series};
 
 const PRIVILEGES: [&str; 14] = [
     "SELECT",
@@ -156,9 +156,16 @@ pub fn check_gtids(server: &mut Server<'_>, target: &Target) -> Result<(), Resto
 pub fn set_gtids(
     server: &mut Server<'_>,
     target: &Target,
+    settings: &Settings,
     gtids: &GtidSet,
 ) -> Result<(), RestoreError> {
     check_gtids(server, target)?;
+    // MySQL 5.7 has to clear its GTIDs first, so after an interruption no later check would see these.
+    refuse(Vec::from_iter(local_blocker(
+        &server.seen,
+        target,
+        settings,
+    )))?;
     add_gtids(server, gtids)
 }
 
@@ -177,7 +184,10 @@ fn add_gtids(server: &mut Server<'_>, gtids: &GtidSet) -> Result<(), RestoreErro
     } else {
         let mut all = gtids.clone();
         all.union(&seen.executed);
-        server.execute("RESET MASTER")?;
+        // Without this, the server refuses the GTIDs if a client has written since they were read.
+        if !seen.executed.is_empty() {
+            server.execute("RESET MASTER")?;
+        }
         format!("SET GLOBAL gtid_purged = '{all}'")
     };
     server.execute(&statement)?;

@@ -118,10 +118,11 @@ impl<'a> Restore<'a> {
     ) -> Result<Restore<'a>, RestoreError> {
         server.lock()?;
         remove_channel(&mut server, settings)?;
-        let has_filters = check(&mut server, target, settings)?;
-        target.service_tables.check(has_filters)?;
+        // The check reads the GTIDs again after it has judged them, so a later write must not be expected.
         let mut expected = local_gtids(&server.seen, target);
         expected.union(&target.expected);
+        let has_filters = check(&mut server, target, settings)?;
+        target.service_tables.check(has_filters)?;
         let mut restore = Restore {
             watch: Watch::new(server.seen.uuid, expected.minus(&server.seen.executed)),
             server,

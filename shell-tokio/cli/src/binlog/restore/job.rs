@@ -134,8 +134,6 @@ impl<'a> Job<'a> {
             })
         })?;
         self.settings.is_position_confirmed = true;
-        // The backup of a server that has only just got GTIDs has none.
-        self.settings.allows_local_changes = true;
         Ok(())
     }
 
@@ -148,8 +146,14 @@ impl<'a> Job<'a> {
 
     pub(crate) fn set_position(&mut self) -> Result<()> {
         self.settings.is_position_confirmed = true;
-        self.access
-            .session(|mut server| Ok(load::set_gtids(&mut server, &self.target, &self.executed)?))
+        self.access.session(|mut server| {
+            Ok(load::set_gtids(
+                &mut server,
+                &self.target,
+                &self.settings,
+                &self.executed,
+            )?)
+        })
     }
 
     /// Fails with every reason not to roll the server forward.
