@@ -4,6 +4,7 @@
 //! `KINGBUS_CONFORMANCE_SEEDS=1..20` plays those seeds instead of the gate's sequence.
 
 mod cancel;
+mod commands;
 mod held_back;
 mod lockout;
 mod model;

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -59,7 +60,9 @@ struct Connection {
 
 impl Real {
     pub(crate) fn start(version: Version) -> Real {
-        let scratch = Scratch::new(&format!("conformance-{version}"));
+        static COUNT: AtomicU32 = AtomicU32::new(0);
+        let number = COUNT.fetch_add(1, Ordering::Relaxed);
+        let scratch = Scratch::new(&format!("conformance-{version}-{number}"));
         let flags = if version == Version::V5_7 {
             FLAGS_5_7
         } else if version.is_mariadb() {

@@ -6,6 +6,7 @@ use kingbus_binlog::gtid::{Gtid, GtidSet, Uuid};
 use kingbus_source::Reply;
 
 use super::commits::{Commit, Work};
+use super::gtid_mode::shown;
 use super::{Change, Server, SessionId, Version, error, rows};
 
 /// A replication channel. The model's owner plays its receiver.
@@ -30,6 +31,8 @@ pub struct Channel {
     /// Whether `SOURCE_SSL_CA` names the CA of the first source.
     pub has_ca: bool,
     pub retrieved: GtidSet,
+    /// The number of entries of its source's binlog that it has read, if its owner counts them.
+    pub read_position: usize,
     /// The transactions that are not applied yet, each with the time at which it was received.
     relay_log: VecDeque<(Gtid, u64)>,
     /// The applier's commit, while it waits for source-side semi-sync.
@@ -74,7 +77,7 @@ impl Channel {
         self.retrieved = GtidSet::new();
     }
 
-    fn is_running(&self) -> bool {
+    pub(super) fn is_running(&self) -> bool {
         self.receiver || self.applier || self.commit.is_some()
     }
 
@@ -114,8 +117,12 @@ impl Server {
             return true;
         }
         let is_new = !self.logged.contains(&gtid);
-        if is_new && channel.has_conflict {
-            (self.channels[at].applier, self.channels[at].applier_error) = (false, Some(1062));
+        let conflict = channel.has_conflict.then_some(1062);
+        let error = conflict
+            .or(self.gtid_mode_error(gtid))
+            .or(self.conflict(gtid));
+        if is_new && error.is_some() {
+            (self.channels[at].applier, self.channels[at].applier_error) = (false, error);
             return true;
         }
         if is_new && !self.options.replicate_ignore_db.is_empty() {
@@ -264,6 +271,23 @@ impl Server {
         Ok(())
     }
 
+    /// Executes a `CHANGE REPLICATION SOURCE` with only options that the model does not have.
+    pub(super) fn change_options(&mut self, id: SessionId, name: &str) -> Result<(), Reply> {
+        self.require(id, "REPLICATION_SLAVE_ADMIN")?;
+        let named = self.named(Some(name))?;
+        named.iter().try_for_each(|at| self.stopped(*at).map(drop))
+    }
+
+    /// Returns the result of a `SOURCE_POS_WAIT()` that does not wait.
+    pub(super) fn position_wait(&self, name: &str, position: usize) -> &'static str {
+        let mut channels = self.channels.iter();
+        match channels.find(|one| one.name == name && one.applier) {
+            None => "",
+            Some(one) if one.read_position < position || !one.relay_log.is_empty() => "-1",
+            Some(_) => "0",
+        }
+    }
+
     /// Executes `RESET REPLICA ALL`.
     pub(super) fn remove_channels(
         &mut self,
@@ -370,7 +394,7 @@ impl Server {
                 let uuid = one.source_uuid.map(|uuid| uuid.to_string());
                 row.extend([
                     uuid.unwrap_or_default(),
-                    one.retrieved.to_string(),
+                    shown(&one.retrieved),
                     one.name.clone(),
                     "1".to_owned(),
                 ]);

@@ -9,7 +9,7 @@ use kingbus_source::Reply;
 
 use super::mariadb::FLUSH_ENGINE_LOGS;
 use super::variables::{ENABLED, TIMEOUT, WAIT_COUNT, WAIT_NO_REPLICA, WAIT_POINT};
-use super::{Entry, Server, SessionId, error, value};
+use super::{ANONYMOUS, Entry, Server, SessionId, error, value};
 use crate::models::source::mariadb::last_in;
 
 /// What a statement is doing or waiting for.
@@ -81,7 +81,7 @@ impl Server {
     /// Starts an `INSERT` that runs for `duration_ms`, and returns its reply unless it has to wait.
     /// Outside a transaction it also commits.
     pub fn write(&mut self, id: SessionId, duration_ms: u64) -> Option<Reply> {
-        let work = match self.check_writable(id) {
+        let work = match self.check_writable(id).and_then(|()| self.require_table()) {
             Ok(()) => Work::Queued { duration_ms },
             Err(reply) => return Some(reply),
         };
@@ -364,7 +364,11 @@ impl Server {
             return Gtid::mariadb(domain, self.options.id.into(), last + 1).expect("it is not 0");
         }
         let group = self.group.as_ref().filter(|group| group.is_online);
-        let uuid = group.map_or(self.uuid(), |group| group.name);
+        let uuid = if self.logs_anonymously() {
+            ANONYMOUS
+        } else {
+            group.map_or(self.uuid(), |group| group.name)
+        };
         let gno = self.logged.of_uuid(uuid).count() + 1;
         Gtid {
             tsid: Tsid::untagged(uuid),
@@ -401,7 +405,7 @@ impl Server {
         true
     }
 
-    fn check_writable(&self, id: SessionId) -> Result<(), Reply> {
+    pub(super) fn check_writable(&self, id: SessionId) -> Result<(), Reply> {
         let option = match self.is_on("super_read_only") {
             true => "super-read-only",
             false if self.is_on("read_only") && !self.has(id, "CONNECTION_ADMIN") => "read-only",

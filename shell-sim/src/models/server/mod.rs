@@ -1,14 +1,18 @@
-//! Models a MySQL or MariaDB server that executes the SQL of the failover reconciler.
+//! Models a MySQL or MariaDB server that executes the SQL of the failover reconciler and of the commands.
 //!
 //! A statement either has its reply at once, or waits for a lock, a commit or an election. Time passes
 //! only in [`Server::advance`], and [`Server::reply`] returns the replies that were delayed. The model
 //! has no network: its owner moves transactions into a [`Channel`] and acknowledges the binlog.
 
+mod administration;
 mod backups;
 mod channels;
 mod commits;
+mod data;
+mod gtid_mode;
 mod lockouts;
 mod mariadb;
+mod plugins;
 mod queries;
 mod sessions;
 mod statements;
@@ -23,8 +27,12 @@ use kingbus_binlog::gtid::{Gtid, GtidSet, Uuid};
 use kingbus_source::Reply;
 
 pub use self::channels::Channel;
+use self::data::Data;
+pub use self::data::LOAD;
+pub use self::gtid_mode::ANONYMOUS;
 pub use self::lockouts::GRANT;
 pub use self::mariadb::privilege_names;
+use self::plugins::CloneStatus;
 use self::sessions::Session;
 pub use self::sessions::{SessionId, Slots};
 pub use self::statements::UnknownStatement;
@@ -84,6 +92,8 @@ pub struct Options {
     pub has_semi_sync: bool,
     /// Whether that plugin names its variables with `master` and `slave`.
     pub has_old_semi_sync: bool,
+    /// Whether the clone plugin is loaded.
+    pub has_clone: bool,
     /// `replicate-ignore-db`. If it is set, the applier drops the rows of every transaction.
     pub replicate_ignore_db: String,
     /// Whether `mysqld-auto.cnf` still disables a semi-sync plugin with the other names.
@@ -102,6 +112,7 @@ impl Options {
             variables: Vec::new(),
             has_semi_sync: true,
             has_old_semi_sync: version <= Version::V5_7,
+            has_clone: false,
             replicate_ignore_db: String::new(),
             has_stale_semi_sync: false,
             skips_replica_start: false,
@@ -180,6 +191,8 @@ pub struct Server {
     started_s: u64,
     variables: Variables,
     xa: Xa,
+    data: Data,
+    clone: Option<CloneStatus>,
     sessions: BTreeMap<SessionId, Session>,
     last_session: u64,
     user_locks: BTreeMap<String, SessionId>,
@@ -200,11 +213,13 @@ pub struct Server {
 }
 
 impl Server {
-    /// Starts a server without data or accounts.
+    /// Starts a server with an empty table `d.t`, and without accounts.
     pub fn new(options: Options) -> Server {
         let mut server = Server {
             variables: Variables::default(),
             xa: Xa::default(),
+            data: Data::default(),
+            clone: None,
             options,
             accounts: BTreeMap::new(),
             slots: Slots::Free,

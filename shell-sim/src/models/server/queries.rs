@@ -3,6 +3,7 @@
 use kingbus_source::Reply;
 
 use super::commits::Work;
+use super::gtid_mode::shown;
 use super::mariadb::privilege_names;
 use super::variables::WAIT_POINT;
 use super::{Entry, FIRST_SECOND, Server, SessionId, Version, error, on_off, rows, value};
@@ -12,6 +13,7 @@ const PAIR: [&str; 2] = ["Variable_name", "Value"];
 /// Whether a `WHERE` clause with a list of names and a pattern for semi-sync selects a name.
 fn selects(sql: &str, name: &str) -> bool {
     match name.contains("_semi_sync_") {
+        _ if !sql.contains(" WHERE ") => true,
         true => sql.contains("_semi_sync_%'"),
         false => sql.split('\'').any(|literal| literal == name),
     }
@@ -31,7 +33,7 @@ impl Server {
                 .strip_prefix("COALESCE(IS_USED_LOCK('")?
                 .strip_suffix("'))")?;
             self.identity(id, locks.split("'), IS_USED_LOCK('"))
-        } else if starts("SHOW GLOBAL VARIABLES WHERE ") {
+        } else if starts("SHOW GLOBAL VARIABLES") {
             let group = self
                 .group
                 .iter()
@@ -81,13 +83,10 @@ impl Server {
         {
             rows(
                 &["executed", "purged"],
-                vec![vec![self.executed.to_string(), self.purged.to_string()]],
+                vec![vec![shown(&self.executed), shown(&self.purged)]],
             )
-        } else if starts("SELECT SCHEMA_NAME, '' FROM information_schema.schemata ") {
-            let names = [["d", ""], ["d", "t"]].map(|row| row.map(str::to_owned).to_vec());
-            rows(&["SCHEMA_NAME", ""], names.to_vec())
         } else if sql == "SHOW GRANTS" {
-            self.grants(id)
+            self.grants(&self.sessions[&id].user)
         } else if starts(
             "SELECT CONCAT(EVENT_SCHEMA, '.', EVENT_NAME) FROM information_schema.events ",
         ) {
@@ -121,8 +120,17 @@ impl Server {
             .iter()
             .filter(|one| **one == Entry::Rotation)
             .count();
-        let row = vec![format!("binlog.{number:06}"), String::new(), String::new()];
-        rows(&["File", "Binlog_Do_DB", "Binlog_Ignore_DB"], vec![row])
+        let position = self.binlog.len().to_string();
+        let row = vec![
+            format!("binlog.{number:06}"),
+            position,
+            String::new(),
+            String::new(),
+        ];
+        rows(
+            &["File", "Position", "Binlog_Do_DB", "Binlog_Ignore_DB"],
+            vec![row],
+        )
     }
 
     fn identity<'a>(&self, id: SessionId, mut locks: impl Iterator<Item = &'a str>) -> Reply {
@@ -179,8 +187,7 @@ impl Server {
         all
     }
 
-    fn grants(&self, id: SessionId) -> Reply {
-        let user = &self.sessions[&id].user;
+    pub(super) fn grants(&self, user: &str) -> Reply {
         let all = self
             .accounts
             .get(user)

@@ -31,6 +31,8 @@ pub(super) struct Session {
     /// The client has closed the connection. The server notices when the statement ends.
     pub(super) is_abandoned: bool,
     pub(super) is_killed: bool,
+    /// `sql_log_bin`.
+    pub(super) is_logged: bool,
     pub(super) timestamp: Option<u64>,
     pub(super) lock_wait_ms: u64,
     pub(super) idle_ms_max: u64,
@@ -82,6 +84,7 @@ impl Server {
             user: user.to_owned(),
             is_abandoned: false,
             is_killed: false,
+            is_logged: true,
             timestamp: None,
             lock_wait_ms: LOCK_WAIT_MS,
             idle_ms_max: IDLE_MS,

@@ -22,6 +22,7 @@ impl Server {
         }
         let outcome = self
             .dispatch(id, sql)
+            .or_else(|| self.administration(id, sql))
             .ok_or_else(|| UnknownStatement(sql.to_owned()))?;
         Ok(match outcome {
             Ok(Some(work)) => self.begin_work(id, sql, work),
@@ -90,11 +91,12 @@ impl Server {
     }
 
     /// Evaluates calls of `GET_LOCK()` that are joined by `OR`, and perhaps an `IS_USED_LOCK()` after them.
+    /// None of them waits.
     fn get_lock(&mut self, id: SessionId, columns: &str) -> Option<Reply> {
         let mut columns = columns.split(", IS_USED_LOCK('");
         let mut is_taken = false;
         for call in columns.next()?.split(" OR ") {
-            let name = call.strip_prefix("GET_LOCK('")?.strip_suffix("', 0)")?;
+            let (name, _) = call.strip_prefix("GET_LOCK('")?.split_once("', ")?;
             is_taken = *self.user_locks.entry(name.to_owned()).or_insert(id) == id;
             if is_taken {
                 break;
@@ -123,6 +125,9 @@ impl Server {
         let (scope, assignments) = rest.split_once(' ')?;
         if let "GLOBAL" | "PERSIST" = scope {
             let (name, value) = assignments.split_once(" = ")?;
+            if let "gtid_purged" | "gtid_slave_pos" = name {
+                return self.set_gtids(id, value);
+            }
             return Some(self.set(id, name, value, scope == "PERSIST"));
         }
         if assignments.contains("sql_log_bin")
@@ -146,7 +151,8 @@ impl Server {
                 ("SESSION", ("gtid_next", gtid)) => {
                     session.gtid_next = unquoted(gtid)?.parse().ok()
                 }
-                ("SESSION", ("sql_log_bin", "1") | ("time_zone" | "sql_mode", _)) => {}
+                ("SESSION", ("sql_log_bin", value)) => session.is_logged = value == "1",
+                ("SESSION", ("time_zone" | "sql_mode" | "foreign_key_checks", _)) => {}
                 _ => return None,
             }
         }
@@ -193,6 +199,10 @@ impl Server {
                         .map(|()| None),
                 );
             }
+            ("CHANGE", _) if !rest.contains("_HOST = ") => {
+                let changed = self.change_options(id, channel.unwrap_or_default());
+                return Some(changed.map(|()| None));
+            }
             ("CHANGE", _) => {
                 let option = |name| rest.split_once(name)?.1.split(", ").next();
                 let (host, port) = (
@@ -238,7 +248,7 @@ fn milliseconds(seconds: &str) -> Option<u64> {
     seconds.parse().ok().map(|seconds: u64| seconds * 1_000)
 }
 
-fn unquoted(literal: &str) -> Option<String> {
+pub(super) fn unquoted(literal: &str) -> Option<String> {
     Some(
         literal
             .strip_prefix('\'')?

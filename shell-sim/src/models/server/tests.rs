@@ -96,9 +96,5 @@ fn versions_have_their_own_keywords() {
         [1064, 3074, 3074, 3074]
     );
     let (mut server, admin, _) = server(Version::V9_7);
-    assert!(
-        server
-            .execute(admin, "RESET BINARY LOGS AND GTIDS")
-            .is_err()
-    );
+    assert!(server.execute(admin, "OPTIMIZE TABLE d.t").is_err());
 }

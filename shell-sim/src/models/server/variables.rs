@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use kingbus_source::Reply;
 
 use super::commits::Work;
+use super::plugins::DONORS;
 use super::{Change, Server, SessionId, Version, error, on_off};
 
 pub(super) const ENABLED: &str = "rpl_semi_sync_source_enabled";
@@ -13,11 +14,15 @@ pub(super) const WAIT_POINT: &str = "rpl_semi_sync_source_wait_point";
 pub(super) const WAIT_NO_REPLICA: &str = "rpl_semi_sync_source_wait_no_replica";
 pub(super) const WAIT_COUNT: &str = "rpl_semi_sync_source_wait_for_replica_count";
 
-const DEFAULTS: [(&str, &str); 12] = [
+const DEFAULTS: [(&str, &str); 16] = [
     ("read_only", "OFF"),
     ("super_read_only", "OFF"),
     ("offline_mode", "OFF"),
     ("gtid_mode", "ON"),
+    ("enforce_gtid_consistency", "ON"),
+    ("performance_schema", "ON"),
+    ("max_allowed_packet", "67108864"),
+    ("log_bin_trust_function_creators", "OFF"),
     ("log_bin", "ON"),
     ("log_replica_updates", "ON"),
     ("binlog_format", "ROW"),
@@ -35,7 +40,13 @@ const DEFAULTS_MARIADB: [(&str, &str); 2] = [
     ("binlog_row_metadata", "NO_LOG"),
     ("gtid_strict_mode", "ON"),
 ];
-const ONLY_IN_MYSQL: [&str; 4] = ["super_read_only", "offline_mode", "gtid_mode", WAIT_COUNT];
+const ONLY_IN_MYSQL: [&str; 5] = [
+    "super_read_only",
+    "offline_mode",
+    "gtid_mode",
+    "enforce_gtid_consistency",
+    WAIT_COUNT,
+];
 /// MySQL 8.3 removed these.
 const DEFAULTS_REPOSITORIES: [(&str, &str); 2] = [
     ("master_info_repository", "TABLE"),
@@ -138,11 +149,6 @@ impl Server {
                 .into_iter()
                 .filter(|_| matches!(options.version, Version::V5_7 | Version::V8_0)),
         );
-        let defaults = defaults.chain(
-            DEFAULTS_SEMI_SYNC
-                .into_iter()
-                .filter(|_| options.has_semi_sync),
-        );
         let is_mariadb = self.is_mariadb();
         self.variables.global = defaults
             .chain(DEFAULTS_MARIADB.into_iter().filter(|_| is_mariadb))
@@ -152,6 +158,7 @@ impl Server {
         self.variables
             .global
             .insert("server_id", options.id.to_string());
+        self.load_plugin_variables();
         (self.is_semi_sync_active, self.variables.is_read_only) = (false, false);
         let persisted = self.variables.persisted.clone();
         self.variables.set_at_runtime = persisted.iter().map(|(name, _)| *name).collect();
@@ -163,6 +170,21 @@ impl Server {
         }
         if self.group.is_some() {
             self.assign("super_read_only", "ON");
+        }
+    }
+
+    /// Adds the variables of the loaded plugins that do not have theirs yet.
+    pub(super) fn load_plugin_variables(&mut self) {
+        let semi_sync = DEFAULTS_SEMI_SYNC.into_iter();
+        let semi_sync = semi_sync.filter(|_| self.options.has_semi_sync);
+        let is_mariadb = self.is_mariadb();
+        for (name, value) in semi_sync.chain(self.options.has_clone.then_some((DONORS, ""))) {
+            if !is_mariadb || !ONLY_IN_MYSQL.contains(&name) {
+                self.variables
+                    .global
+                    .entry(name)
+                    .or_insert(value.to_owned());
+            }
         }
     }
 
@@ -201,8 +223,12 @@ impl Server {
         let value = match (running.as_str(), value.trim_matches('\'')) {
             (running, value) if value.starts_with("@@GLOBAL.") => running,
             ("ON" | "OFF", value @ ("0" | "1")) => on_off(value == "1"),
+            (_, "DEFAULT") if name == DONORS => "",
             (_, value) => value,
         };
+        if name == "gtid_mode" {
+            self.check_gtid_mode(value)?;
+        }
         if name == "offline_mode" {
             self.require(id, "CONNECTION_ADMIN")?;
         }

@@ -31,6 +31,10 @@ impl Server {
         self.xa.prepared.remove(&id);
     }
 
+    pub(super) fn has_prepared_xa(&self) -> bool {
+        !self.xa.prepared.is_empty()
+    }
+
     pub(super) fn xa_statement(&mut self, id: SessionId, verb: &str) -> Option<Option<Work>> {
         if let Some(at) = ["START", "PREPARE", "ROLLBACK"]
             .iter()
