@@ -1,6 +1,7 @@
 //! Integration tests of the simulator, linked into one executable.
 
 mod command_line;
+mod commands;
 mod explaining;
 mod failover;
 #[cfg(feature = "injected-bugs")]
