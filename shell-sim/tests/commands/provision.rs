@@ -309,7 +309,7 @@ fn fleet(seed: u64, rng: &mut Rng, version: Version, start: Start) -> Fleet {
         let variables = &mut target.options.variables;
         variables.push(("rpl_semi_sync_source_enabled", "ON".to_owned()));
     }
-    if is_replica && rng.chance(600_000) {
+    if start != Start::Empty && rng.chance(600_000) {
         target.make_start_read_only();
     }
     target.apply_ms = *rng.pick(&[0, 100]);

@@ -29,6 +29,8 @@ pub(super) struct ModelWorld {
     sessions: BTreeMap<usize, SessionId>,
     /// The chance of a fault next to a change, in parts per million.
     fault_ppm: u64,
+    /// The same for a write to the source. Only without writes can a stopped replica be promoted.
+    write_ppm: u64,
     /// Whether the application also tries to write to the target.
     has_stray_writes: bool,
     /// A dump that is loaded before the first statement with this start.
@@ -63,6 +65,7 @@ impl ModelWorld {
             unsaved_at_last_read: GtidSet::new(),
             sessions: BTreeMap::new(),
             fault_ppm: 0,
+            write_ppm: 0,
             has_stray_writes: false,
             follows_change: false,
             is_killed: false,
@@ -75,6 +78,7 @@ impl ModelWorld {
         self.is_killed = false;
         self.pending_load = None;
         self.fleet.note(format!("-- attempt {attempt}"));
+        self.write_ppm = *self.rng.pick(&[0, 200_000, 200_000]);
         if attempt < FAULTY_ATTEMPTS {
             self.fault_ppm = *self.rng.pick(&[10_000, 30_000, 80_000]);
             self.has_stray_writes = flip(&mut self.rng);
@@ -120,7 +124,7 @@ impl ModelWorld {
         let is_near_change = is_change | std::mem::replace(&mut self.follows_change, is_change);
         let divisor = if is_near_change { 1 } else { CHANGE_WEIGHT };
         self.fleet.pass(self.rng.below(10));
-        if self.rng.chance(200_000 / divisor) {
+        if self.rng.chance(self.write_ppm / divisor) {
             self.fleet.write(self.fleet.source);
         }
         if self.has_stray_writes && self.rng.chance(100_000 / divisor) {
