@@ -22,7 +22,7 @@ const SEEDS: &str = "KINGBUS_COMMAND_SEEDS";
 const FAULTY_ATTEMPTS: u32 = 4;
 const ATTEMPTS_MAX: u32 = FAULTY_ATTEMPTS + 4;
 
-/// Runs a test for each seed. Together they must lead to all of `probes`, so that none passes by doing nothing.
+/// Runs a test for each seed. Together they must reach all `probes`, so that none passes by doing nothing.
 fn for_each_seed(count: u64, probes: &[&str], test: impl Fn(u64, &mut Rng, Version) -> ModelWorld) {
     let chosen = std::env::var(SEEDS).ok().map(|text| {
         let ends = text.split_once("..");

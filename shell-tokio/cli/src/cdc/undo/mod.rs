@@ -36,7 +36,8 @@ use crate::terminal::confirm::ConfirmArgs;
 use crate::terminal::progress;
 
 const USER_HELP: &str = "An account with SELECT, INSERT, UPDATE, DELETE and TRIGGER on the tables";
-const PASSWORD_HELP: &str = "File with that account's password [default: KINGBUS_UNDO_PASSWORD, KINGBUS_MYSQL_PASSWORD, or a prompt]";
+const PASSWORD_HELP: &str = "File with that account's password [default: KINGBUS_UNDO_PASSWORD, \
+    KINGBUS_MYSQL_PASSWORD, or a prompt]";
 
 #[derive(Debug, Args)]
 pub(crate) struct UndoArgs {
