@@ -152,7 +152,8 @@ pub fn check_gtids(server: &mut Server<'_>, target: &Target) -> Result<(), Resto
     refuse(all)
 }
 
-/// Records on a server that it has these transactions. It never moves a position back.
+/// Records on a server that it has these transactions. It never moves a position back. After an error, the
+/// caller must end the session, which may hold a global read lock.
 pub fn set_gtids(
     server: &mut Server<'_>,
     target: &Target,
@@ -160,13 +161,19 @@ pub fn set_gtids(
     gtids: &GtidSet,
 ) -> Result<(), RestoreError> {
     check_gtids(server, target)?;
-    // MySQL 5.7 has to clear its GTIDs first, so after an interruption no later check would see these.
-    refuse(Vec::from_iter(local_blocker(
-        &server.seen,
-        target,
-        settings,
-    )))?;
-    add_gtids(server, gtids)
+    // MySQL 5.7 has to clear its GTIDs first, so no later check would see that of a client's write.
+    let must_clear = !server.seen.is_mariadb() && series(server.seen.release()) < (8, 0);
+    if must_clear {
+        server.execute("FLUSH TABLES WITH READ LOCK")?;
+        server.refresh()?;
+    }
+    let blocker = local_blocker(&server.seen, target, settings);
+    refuse(Vec::from_iter(blocker))?;
+    add_gtids(server, gtids)?;
+    if must_clear {
+        server.execute("UNLOCK TABLES")?;
+    }
+    Ok(())
 }
 
 fn add_gtids(server: &mut Server<'_>, gtids: &GtidSet) -> Result<(), RestoreError> {

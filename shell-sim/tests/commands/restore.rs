@@ -125,6 +125,14 @@ impl Request {
             let loaded = world.load(&self.dump(), origin == Origin::Loaded);
             loaded.expect("there are no faults");
         }
+        // A physical copy of MySQL 5.7 has only the GTIDs of the binlog files that were closed.
+        if origin == Origin::LoadedWithoutGtids
+            && self.version == Version::V5_7
+            && flip(&mut world.rng)
+        {
+            let statement = format!("SET GLOBAL gtid_purged = '{}'", world.fleet.log[0]);
+            world.fleet.administer(TARGET, &[statement]);
+        }
         origin
     }
 
