@@ -25,7 +25,7 @@ fn replayed(file: &[u8]) -> Result<Report, String> {
 #[test]
 fn every_incarnation_of_a_node_can_be_replayed() {
     let (mut lives, mut inputs, mut whole) = (0, 0, 0);
-    for seed in 0..30 {
+    for seed in 0..36 {
         for file in recordings(Schedule::generate(seed, None)) {
             let report = replayed(&file).expect("a recording");
             assert_eq!(report.difference, None, "seed {seed}");

@@ -86,6 +86,35 @@ fn only_consensus_names_raft_rs() {
 }
 
 #[test]
+fn only_the_stored_formats_name_a_cluster_version_by_number() {
+    let mut sources = files("core", ".rs");
+    sources.extend(files("shell-tokio", ".rs"));
+    let exempt = [
+        "/tests/",
+        "version.rs",
+        "state/legacy/",
+        "state/stored/",
+        "members/entry.rs",
+    ];
+    sources.retain(|(path, _)| {
+        !exempt
+            .iter()
+            .any(|part| path.to_string_lossy().contains(part))
+    });
+    let has_number = |line: &str| {
+        let forms = [
+            "Version(",
+            "cluster_version < ",
+            "cluster_version >= ",
+            "cluster_version > ",
+        ];
+        let mut names = (1..=6).flat_map(|number| forms.map(|form| format!("{form}{number}")));
+        names.any(|name| line.contains(&name))
+    };
+    none("an old cluster version", lines_with(&sources, has_number));
+}
+
+#[test]
 fn only_the_cdc_crate_uses_kafka_and_rocksdb() {
     let mut manifests = files("shell-tokio", "Cargo.toml");
     manifests.retain(|(path, _)| !path.ends_with("cdc/Cargo.toml"));

@@ -1,6 +1,5 @@
 //! Defines the alerts that operators see in every interface. Their texts are in `alert_texts.rs`.
 
-use kingbus_base::version::Version;
 use serde::{Deserialize, Serialize};
 
 /// The severity of an alert.
@@ -25,12 +24,12 @@ enum Scope {
     Node,
 }
 
-/// Declares [`Kind`], so that no variant can lack its summary, its scope or its cluster version.
+/// Declares [`Kind`], so that no variant can lack its summary or its scope.
 macro_rules! kinds {
     ($(
         #[doc = $summary:literal]
         $(#[serde(rename = $stored:literal)])?
-        $kind:ident: $scope:ident since $version:ident,
+        $kind:ident: $scope:ident,
     )*) => {
         /// The type of an alert.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -49,13 +48,6 @@ macro_rules! kinds {
                 }
             }
 
-            /// Returns the lowest cluster version in which every node can decode this kind.
-            pub fn version(self) -> Version {
-                match self {
-                    $(Kind::$kind => Version::$version,)*
-                }
-            }
-
             fn scope(self) -> Scope {
                 match self {
                     $(Kind::$kind => Scope::$scope,)*
@@ -68,157 +60,164 @@ macro_rules! kinds {
 // Nodes exchange the variant index, so new kinds must be added at the end.
 kinds! {
     /// The node has no leader, because quorum is lost.
-    NoLeader: Cluster since SECOND,
+    NoLeader: Cluster,
     /// A member has stopped responding.
-    NodeUnreachable: Node since SECOND,
+    NodeUnreachable: Node,
     /// A node cannot trust its Raft log.
     #[serde(rename = "DiskDamaged")]
-    DiskCorrupt: Node since SECOND,
+    DiskCorrupt: Node,
     /// A node's disk is full.
-    DiskFull: Node since SECOND,
+    DiskFull: Node,
     /// Fewer than four more segments fit on a node's disk.
-    DiskNearlyFull: Node since SECOND,
+    DiskNearlyFull: Node,
     /// The source is unreachable or returns an error.
-    SourceLost: Cluster since SECOND,
+    SourceLost: Cluster,
     /// The source is missing stored transactions.
-    SourceRefused: Cluster since SECOND,
+    SourceRefused: Cluster,
     /// An operator paused replication.
-    SourcePaused: Cluster since SECOND,
+    SourcePaused: Cluster,
     /// No source is configured.
-    NoSource: Cluster since SECOND,
+    NoSource: Cluster,
     /// A node does not serve replicas, usually because it lags.
-    NotServing: Node since SECOND,
+    NotServing: Node,
     /// A replica has errant GTIDs.
     #[serde(rename = "ReplicaAhead")]
-    ErrantGtids: Node since SECOND,
+    ErrantGtids: Node,
     /// A purge is blocked by a lagging reader or node.
     #[serde(rename = "PurgeHindered")]
-    PurgeBlocked: Node since SECOND,
+    PurgeBlocked: Node,
     /// Cluster ID mismatch: a node belongs to another cluster.
     #[serde(rename = "Stranger")]
-    ClusterMismatch: Node since SECOND,
+    ClusterMismatch: Node,
     /// Identity mismatch: a peer claims another node's ID.
     #[serde(rename = "Impostor")]
-    IdentityMismatch: Node since SECOND,
+    IdentityMismatch: Node,
     /// A rolling upgrade is incomplete.
     #[serde(rename = "OlderProgram")]
-    OlderVersion: Cluster since SECOND,
+    OlderVersion: Cluster,
     /// The cluster lags behind the source.
     #[serde(rename = "SourceBehind")]
-    SourceLag: Cluster since SECOND,
+    SourceLag: Cluster,
     /// Semi-sync has timed out, or has been disabled.
-    SourceDoesNotWait: Cluster since SECOND,
+    SourceDoesNotWait: Cluster,
     /// A running node is not in the membership.
     #[serde(rename = "Outside")]
-    NotAMember: Node since SECOND,
+    NotAMember: Node,
     /// A failover is blocked.
     #[serde(rename = "NoSuccessor")]
-    FailoverBlocked: Cluster since SECOND,
+    FailoverBlocked: Cluster,
     /// A candidate has errant GTIDs.
-    CandidateDiverged: Cluster since SECOND,
+    CandidateDiverged: Cluster,
     /// Duplicate node: two processes use one node ID.
     #[serde(rename = "NodeDoubled")]
-    DuplicateNode: Node since SECOND,
+    DuplicateNode: Node,
     /// Uploads to the archive are failing or lagging.
-    NotArchived: Cluster since SECOND,
+    NotArchived: Cluster,
     /// A corrupt range is awaiting repair.
     #[serde(rename = "DataDamaged")]
-    DataCorrupt: Node since SECOND,
+    DataCorrupt: Node,
     /// A corrupt range has no intact copy.
-    DataLost: Node since SECOND,
+    DataLost: Node,
     /// Every candidate has a blocker.
-    NoUsableCandidate: Cluster since THIRD,
+    NoUsableCandidate: Cluster,
     /// A server other than the source is writable.
-    MultipleWritable: Cluster since THIRD,
+    MultipleWritable: Cluster,
     /// The source is read-only, or may have been emptied.
-    NoWritable: Cluster since THIRD,
+    NoWritable: Cluster,
     /// Semi-sync was disabled on a source that has failover candidates.
-    SemiSyncLost: Cluster since THIRD,
+    SemiSyncLost: Cluster,
     /// A failover hook keeps failing.
-    HookFailed: Cluster since THIRD,
+    HookFailed: Cluster,
     /// The source has left its replication group.
-    SourceLeftGroup: Cluster since THIRD,
+    SourceLeftGroup: Cluster,
     /// Scheduled events are disabled after a promotion.
-    EventsDisabled: Cluster since THIRD,
+    EventsDisabled: Cluster,
     /// A known replica is not connected to any node.
-    ReplicaDisconnected: Cluster since THIRD,
+    ReplicaDisconnected: Cluster,
     /// A peer sent a message that cannot be decoded.
-    MalformedMessage: Node since THIRD,
+    MalformedMessage: Node,
     /// A configuration value has two interpretations.
-    AmbiguousSetting: Node since THIRD,
+    AmbiguousSetting: Node,
     /// Commits on the source wait for a semi-sync acknowledgement.
-    CommitsBlocked: Cluster since THIRD,
+    CommitsBlocked: Cluster,
     /// A copy of this cluster is replicating from the source.
-    StoodDown: Cluster since THIRD,
+    StoodDown: Cluster,
     /// The cluster cannot hold its lease on the source.
-    NoLease: Cluster since THIRD,
+    NoLease: Cluster,
     /// An archived file is lost or corrupt.
-    ArchiveCorrupt: Cluster since THIRD,
+    ArchiveCorrupt: Cluster,
     /// The query server is unreachable, lags or has another history.
-    QueryServerUnhealthy: Cluster since FOURTH,
+    QueryServerUnhealthy: Cluster,
     /// A sink's deliveries fail and are being retried.
-    SinkStalled: Cluster since FOURTH,
+    SinkStalled: Cluster,
     /// A sink has stopped until an operator acts.
-    SinkStopped: Cluster since FOURTH,
+    SinkStopped: Cluster,
     /// A stream retains as much binlog as its quota allows.
-    OverQuota: Cluster since FOURTH,
+    OverQuota: Cluster,
     /// A node cannot run its copy of a stream, or open the stream's port.
-    StreamFailed: Node since FOURTH,
+    StreamFailed: Node,
     /// One zone has a quorum of a stream's voters.
-    QuorumInOneZone: Cluster since FOURTH,
+    QuorumInOneZone: Cluster,
     /// Two streams have the same source.
-    SourceShared: Cluster since FOURTH,
+    SourceShared: Cluster,
     /// The source is set up in a way that weakens a guarantee.
-    SourceMisconfigured: Cluster since FOURTH,
+    SourceMisconfigured: Cluster,
     /// A replica has the source's server ID or UUID.
-    ReplicaIdConflict: Cluster since FOURTH,
+    ReplicaIdConflict: Cluster,
     /// A candidate's replication fails, or has been stopped or unreachable for a minute.
-    CandidateNotReplicating: Cluster since FOURTH,
+    CandidateNotReplicating: Cluster,
     /// The network link between two nodes is slow or congested.
-    SlowLink: Node since FIFTH,
+    SlowLink: Node,
     /// A sink's destination may not have the source's rows.
-    SinkStale: Cluster since FIFTH,
+    SinkStale: Cluster,
     /// A sink's snapshot fails and is being retried.
-    SinkSnapshotStalled: Cluster since FIFTH,
+    SinkSnapshotStalled: Cluster,
     /// Kafka does not fence a sink's earlier producers.
-    SinkUnfenced: Cluster since FIFTH,
+    SinkUnfenced: Cluster,
     /// A sink has dead letters that no operator has acknowledged.
-    SinkDeadLetters: Cluster since FIFTH,
+    SinkDeadLetters: Cluster,
     /// A stream has used most of its quota.
-    QuotaNearlyFull: Cluster since FIFTH,
+    QuotaNearlyFull: Cluster,
     /// A stream has one copy, although the cluster has nodes for three.
-    SingleCopy: Cluster since FIFTH,
+    SingleCopy: Cluster,
     /// After `members update`, a node is configured with another address.
-    AddressMismatch: Node since FIFTH,
+    AddressMismatch: Node,
     /// A candidate has been missing a transaction for a minute.
-    CandidateLagging: Cluster since SIXTH,
+    CandidateLagging: Cluster,
     /// There are fewer voters than before a node was lost.
-    VotersMissing: Cluster since SIXTH,
+    VotersMissing: Cluster,
     /// The nodes disagree on the archive, the hooks or the retention.
-    ConfigMismatch: Cluster since SIXTH,
+    ConfigMismatch: Cluster,
     /// A task on a node keeps panicking.
-    RepeatedPanics: Node since SIXTH,
+    RepeatedPanics: Node,
     /// A voter cannot keep a spare connection to a semi-sync source.
-    NoSpareConnection: Node since SIXTH,
+    NoSpareConnection: Node,
     /// A candidate is unrelated, is being reloaded or is missing tables.
-    CandidateIncomplete: Cluster since SIXTH,
+    CandidateIncomplete: Cluster,
     /// A comparison has found that a candidate's rows differ from the source's.
-    CandidateDiffers: Cluster since SIXTH,
+    CandidateDiffers: Cluster,
     /// The source was promoted although its rows were known to differ.
-    SourceDiffers: Cluster since SIXTH,
+    SourceDiffers: Cluster,
     /// The newest backup cannot be rolled forward to the end of the binlog.
-    RecoveryGap: Cluster since SIXTH,
+    RecoveryGap: Cluster,
     /// Binlog is kept beyond `archive.keep_for`, because an old backup needs it.
-    ExpiryBlocked: Cluster since SIXTH,
+    ExpiryBlocked: Cluster,
     /// There is no usable backup within `archive.backup_interval`.
-    BackupOverdue: Cluster since SIXTH,
+    BackupOverdue: Cluster,
     /// No drill has succeeded within `archive.drill_interval`.
-    DrillOverdue: Cluster since SIXTH,
+    DrillOverdue: Cluster,
     /// The last drill has failed, or has found a difference.
-    DrillFailed: Cluster since SIXTH,
+    DrillFailed: Cluster,
+    /// An upgrade has not been finalized for a week.
+    UpgradePending: Cluster,
 }
 
 impl Kind {
+    /// Whether cluster version 6 lacks it, so that it travels between nodes only in a tagged field.
+    pub fn is_tagged(self) -> bool {
+        self > Kind::DrillFailed
+    }
+
     /// Whether the alert concerns the whole cluster, regardless of which node raises it.
     pub fn is_cluster_wide(self) -> bool {
         self.scope() == Scope::Cluster
@@ -317,9 +316,6 @@ mod tests {
 
     #[test]
     fn released_versions_gain_no_kinds() {
-        let versions = Kind::ALL.map(Kind::version);
-        assert!(versions.is_sorted());
-        let counts = [2, 3, 4, 5].map(|last| versions.partition_point(|since| since.0 <= last));
-        assert_eq!(counts, [24, 38, 48, 56]);
+        assert_eq!(Kind::ALL.partition_point(|kind| !kind.is_tagged()), 69);
     }
 }

@@ -173,8 +173,15 @@ impl Kind {
             Kind::OlderVersion => (
                 "older-program",
                 Notice,
-                "Features of the newer version stay disabled until all nodes are upgraded.",
-                "Complete the rolling upgrade.",
+                "Features of the newer version stay disabled until the upgrade is finalized.",
+                "Complete the rolling upgrade, then run `kingbus upgrade finalize`.",
+            ),
+            Kind::UpgradePending => (
+                "upgrade-pending",
+                Notice,
+                "The nodes can still be rolled back, but features that need the new cluster version are \
+                 refused, and the next release cannot be installed.",
+                "Run `kingbus upgrade finalize` once you no longer need a rollback.",
             ),
             Kind::SourceLag => (
                 "source-behind",

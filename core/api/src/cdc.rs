@@ -63,7 +63,7 @@ pub struct SinkStatus {
     pub lag_transactions: u64,
     /// That node's latest report.
     pub report: SinkReport,
-    /// Whether stale tables are recorded, which needs cluster version 5.
+    /// Always true.
     #[serde(default)]
     pub tracks_tables: bool,
     /// The tables that are stale, and those that a snapshot is reading now.

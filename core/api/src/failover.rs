@@ -230,8 +230,8 @@ pub struct HookStatus {
     pub error: Option<String>,
 }
 
-/// Serializes an optional [`FailoverStatus`]. Binary formats have only the fields of cluster version
-/// 2, because postcard cannot skip unknown fields; a health report carries the rest in its trailer.
+/// Serializes an optional [`FailoverStatus`]. Binary formats have a fixed subset of its fields, because
+/// postcard cannot skip unknown ones. A health report carries the rest in its trailer.
 pub(crate) mod compatible {
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -321,7 +321,7 @@ pub(crate) mod compatible {
     }
 
     impl FailoverStatus {
-        /// Whether the fields of cluster version 2 leave something out.
+        /// Whether that subset leaves something out.
         pub fn needs_trailer(&self) -> bool {
             widen(narrow(self.clone())) != *self
         }

@@ -82,75 +82,15 @@ impl Refusal {
         Refusal::new(ErrorCode::Rejected, text)
     }
 
-    /// Builds the refusal that a peer sent. Releases that predate error codes send only the text.
+    /// Builds the refusal that a peer sent. A leader that runs 1.2 omits the code of these messages, and
+    /// [`ErrorCode::Rejected`]. No other code may inspect the text of a refusal.
     pub fn received(code: Option<ErrorCode>, text: String) -> Refusal {
-        Refusal::new(code.unwrap_or_else(|| released_code(&text)), text)
+        let omitted = [
+            ("too many requests", ErrorCode::TooManyRequests),
+            ("promote it when it has caught up", ErrorCode::NotCaughtUp),
+        ];
+        let implied = omitted.iter().find(|(part, _)| text.contains(part));
+        let code = code.or(implied.map(|(_, code)| *code));
+        Refusal::new(code.unwrap_or(ErrorCode::Rejected), text)
     }
-}
-
-/// Fragments of the messages of releases that predate error codes; the first match wins. They cover
-/// the requests that are forwarded to the leader and the errors that the CLI acts on.
-///
-/// This table is a frozen wire format: it must not follow changes to the current messages.
-const RELEASED_MESSAGES: &[(&str, ErrorCode)] = &[
-    ("the index failed (", ErrorCode::Unavailable),
-    (" leads; ask it", ErrorCode::NotLeader),
-    ("this node does not lead any more", ErrorCode::NotLeader),
-    ("no leader is ready now", ErrorCode::NoLeader),
-    ("no leader is known to this node", ErrorCode::NoLeader),
-    ("the leadership is being handed over", ErrorCode::NoLeader),
-    ("too many requests", ErrorCode::TooManyRequests),
-    ("a majority did not confirm it in time", ErrorCode::Timeout),
-    ("no other voter took the lead in time", ErrorCode::Timeout),
-    (
-        "another change of the members is running",
-        ErrorCode::InProgress,
-    ),
-    ("another purge is under way", ErrorCode::InProgress),
-    ("this node is handing over already", ErrorCode::InProgress),
-    (
-        "the source is being made writable again",
-        ErrorCode::InProgress,
-    ),
-    ("the store is going over to ", ErrorCode::InProgress),
-    (
-        "not all members run a program that promotes",
-        ErrorCode::UpgradeRequired,
-    ),
-    (" is a voter already", ErrorCode::AlreadyVoter),
-    ("promote it when it has caught up", ErrorCode::NotCaughtUp),
-    (
-        "this would leave no majority of voters",
-        ErrorCode::WouldLoseQuorum,
-    ),
-    ("no change is named", ErrorCode::InvalidRequest),
-    (" is named twice; name it once", ErrorCode::InvalidRequest),
-    ("0 is no number of a node", ErrorCode::InvalidRequest),
-    ("it must be the new node's alone", ErrorCode::InvalidRequest),
-    (
-        "too long for an entry of the log",
-        ErrorCode::InvalidRequest,
-    ),
-    (" is no member; look at the list", ErrorCode::NotFound),
-    (
-        " is no candidate: kingbus source candidates",
-        ErrorCode::NotFound,
-    ),
-    ("the store has no binlog file ", ErrorCode::NotFound),
-    (
-        "a node or a replica still needs what is before",
-        ErrorCode::PurgeBlocked,
-    ),
-    (
-        "nothing that was committed then or later",
-        ErrorCode::NotReceived,
-    ),
-];
-
-/// Recovers the code of a message that arrived without one. No other code may inspect the text of a
-/// refusal.
-pub fn released_code(text: &str) -> ErrorCode {
-    let mut known = RELEASED_MESSAGES.iter();
-    let found = known.find(|(fragment, _)| text.contains(fragment));
-    found.map_or(ErrorCode::Rejected, |(_, code)| *code)
 }

@@ -1,6 +1,7 @@
 //! Defines the status that a node reports to operators.
 
 use kingbus_base::types::Coordinate;
+use kingbus_base::version::Version;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_binlog::scn::Scn;
 use serde::{Deserialize, Serialize};
@@ -122,6 +123,11 @@ pub struct Status {
 }
 
 impl Status {
+    /// Whether this node leads, at a cluster version at which it can run.
+    pub fn is_ready_leader(&self) -> bool {
+        self.role == NodeRole::Leader && self.cluster_version >= Version::MINIMUM.0
+    }
+
     /// Whether a member is unreachable, so that its latest report says nothing about the present.
     pub fn is_unreachable(&self, id: u64) -> bool {
         let mut alerts = self.alerts.iter();

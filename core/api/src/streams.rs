@@ -61,7 +61,7 @@ pub struct CopySummary {
     pub details: CopyDetails,
 }
 
-/// The part of a summary that cluster version 4 does not have. It travels in the report's trailer.
+/// The part of a summary that travels in the report's trailer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopyDetails {
     /// The disk space that this copy may still use.

@@ -73,7 +73,6 @@ impl Archiver {
         let is_repeat = self.completed.as_ref().is_some_and(|last| {
             let (then, now) = (&last.log, &round.log);
             (then.term, then.first, then.archived) == (now.term, now.first, now.archived)
-                && then.can_pin == now.can_pin
                 && (&then.current_file, last.listed) == (&now.current_file, round.listed)
         });
         if !round.log.is_leader || is_repeat && !round.includes_open_file {

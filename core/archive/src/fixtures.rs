@@ -61,7 +61,6 @@ pub(crate) fn leader_from(n: u64) -> LogState {
         executed: gtids(1, 90),
         is_streaming: true,
         archived: None,
-        can_pin: true,
     }
 }
 

@@ -1,9 +1,8 @@
 //! Relates a node's binlog to the archive: which files are closed, and how far the archive lags.
 
-use kingbus_api::states::{NodeRole, SourceState};
+use kingbus_api::states::SourceState;
 use kingbus_api::status::Status;
 use kingbus_base::types::Index;
-use kingbus_base::version::Version;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_binlog::scn::Scn;
 use kingbus_log::state::consumers::ARCHIVE;
@@ -27,15 +26,13 @@ pub struct LogState {
     pub is_streaming: bool,
     /// The number of the last transaction that the Raft log records as archived.
     pub archived: Option<u64>,
-    /// Whether the Raft log can record that, which takes cluster version 2.
-    pub can_pin: bool,
 }
 
 impl From<&Status> for LogState {
     fn from(status: &Status) -> LogState {
         let archive = status.consumers.iter().find(|known| known.name == ARCHIVE);
         LogState {
-            is_leader: status.role == NodeRole::Leader,
+            is_leader: status.is_ready_leader(),
             term: status.term,
             first: Index(status.first),
             start: RetainedStart::from(status),
@@ -43,7 +40,6 @@ impl From<&Status> for LogState {
             executed: status.executed.clone(),
             is_streaming: status.source.state == SourceState::Streaming,
             archived: archive.map(|known| known.scn.number()),
-            can_pin: Version(status.cluster_version) >= Version::SECOND,
         }
     }
 }

@@ -36,7 +36,7 @@ pub struct Step<'a> {
     pub transfer: Option<Transfer>,
     /// Once the file is archived, entries before this one may be purged. `None` if the Raft log cannot
     /// record that yet.
-    pub pin: Option<Index>,
+    pub pin: Index,
 }
 
 /// Why a closed file is uploaded.
@@ -102,7 +102,7 @@ impl Round {
     /// binlog is then retained even if the storage never responds.
     pub fn initial_pin(&self) -> Option<Index> {
         let log = &self.log;
-        (log.can_pin && log.archived.is_none() && log.start.file.is_some()).then_some(log.first)
+        (log.archived.is_none() && log.start.file.is_some()).then_some(log.first)
     }
 
     /// Returns the steps for the node's `files`, in order. Stop at the first conflict or failure,
@@ -144,7 +144,7 @@ impl Round {
                         false => LastScn::Search(scn),
                     },
                     transfer,
-                    pin: self.log.can_pin.then_some(next.file.first),
+                    pin: next.file.first,
                 });
                 before.union(&file.gtids);
                 step.map(Ok)
@@ -287,9 +287,7 @@ mod tests {
         let (round, contents) = (round(leader_from(1)), storage.contents());
         let files = files(1..=last_file);
         let steps = round.steps(&contents, &files).map(Result::unwrap);
-        steps
-            .map(|step| (step.transfer, step.pin.expect("it can pin").0))
-            .collect()
+        steps.map(|step| (step.transfer, step.pin.0)).collect()
     }
 
     #[test]

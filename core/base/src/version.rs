@@ -2,17 +2,13 @@
 //!
 //! | version | since | adds |
 //! |---|---|---|
-//! | 1 | 0.1 | |
-//! | 2 | 0.2 | the version itself; persistent refusals; skipped GTIDs; compression; future voters |
-//! | 3 | later builds of 0.2 | the intents of the failover reconciler |
-//! | 4 | 1.0 | the query server, snapshots, sinks, streams, MariaDB; column types in the schema history |
-//! | 5 | 1.1 | stale tables; recovery of streams; foreign keys and former column names |
-//! | 6 | 1.2 | state with tagged fields; maintenance marks; more alerts |
+//! | 1 to 5 | 0.1 to 1.1 | only read: see `legacy` in `kingbus-log` |
+//! | 6 | 1.2 | state with tagged fields |
+//! | 7 | 1.3 | health reports with tagged fields |
 //!
 //! The Raft log records the cluster version, and each message carries the sender's highest
-//! supported version. The leader raises the cluster version to the highest that all members
-//! support. Until then no node writes anything that an older binary cannot read, so every node can be
-//! downgraded.
+//! supported version. A node runs at [`Version::MINIMUM`] or [`Version::LAST`]. It writes nothing that
+//! the previous release cannot read until an operator finalizes the upgrade.
 //!
 //! A binary leaves data of an unsupported version untouched: it reports the version and refuses to
 //! start.
@@ -26,35 +22,17 @@ use serde::{Deserialize, Serialize};
 pub struct Version(pub u8);
 
 impl Version {
-    /// Supported by every binary, and the default for a log that records no version.
-    pub const FIRST: Version = Version(1);
-
-    /// Adds commands that set the version, refuse a source, or skip GTIDs.
-    pub const SECOND: Version = Version(2);
-
-    /// Adds the intents of the failover reconciler.
-    pub const THIRD: Version = Version(3);
-
-    /// Adds the state of change data capture, streams and MariaDB sources.
-    pub const FOURTH: Version = Version(4);
-
-    /// Adds the state of the sinks' tables.
-    pub const FIFTH: Version = Version(5);
-
-    /// Adds state with tagged fields.
-    pub const SIXTH: Version = Version(6);
+    /// The lowest version at which a node runs. An older log is raised to it first.
+    pub const MINIMUM: Version = Version(6);
 
     /// The highest version that this binary supports.
-    pub const LAST: Version = Version::SIXTH;
-
-    pub fn next(self) -> Version {
-        Version(self.0 + 1)
-    }
+    pub const LAST: Version = Version(7);
 }
 
+/// The version of a log that records none.
 impl Default for Version {
     fn default() -> Version {
-        Version::FIRST
+        Version(1)
     }
 }
 

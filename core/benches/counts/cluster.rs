@@ -58,6 +58,8 @@ pub(crate) fn config(id: u64, nodes: u64) -> Config {
         limits: Default::default(),
         options: Default::default(),
         supported_version: kingbus_base::version::Version::LAST,
+        is_named_stream: false,
+        upgraded_unix_s: None,
     }
 }
 
@@ -163,7 +165,6 @@ impl Cluster {
                 | Effect::Admin(_)
                 | Effect::Serving(_)
                 | Effect::Members(_)
-                | Effect::ClusterVersion(_)
                 | Effect::Accounts(_)
                 | Effect::Event(_) => {}
                 other => panic!("not expected: {other:?}"),

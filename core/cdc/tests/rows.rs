@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use kingbus_api::refusal::Refusal;
-use kingbus_base::version::Version;
 use kingbus_binlog::event::{HEADER_LEN, Header, flags, kind, make_scn_event};
 use kingbus_binlog::scn::Scn;
 use kingbus_cdc::{Changes, StreamOptions, Unreadable};
@@ -401,7 +400,7 @@ proptest! {
         for (number, text) in (1..).zip(texts) {
             history.follow(number, &Statement { text: text.into(), ..Statement::default() });
         }
-        prop_assert_eq!(History::decode(&history.encode(Version::LAST).expect("short")), Some(history));
+        prop_assert_eq!(History::decode(&history.encode().expect("short")), Some(history));
     }
 }
 

@@ -6,10 +6,10 @@ use std::collections::VecDeque;
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::Tick;
-use kingbus_base::version::Version;
 use kingbus_log::state::catalog::SourceDefinition;
 use kingbus_log::state::failover_state::{CANDIDATES_MAX, Server, Targets};
 use kingbus_log::state::intents::{Cause, Intents};
+use kingbus_log::state::legacy::Rules;
 use kingbus_log::state::safeguards::SafeguardChange;
 use kingbus_mysql::{Observation, VisitResult};
 use serde::{Deserialize, Serialize};
@@ -81,11 +81,11 @@ pub enum Request {
     Switchover(Switchover),
     /// Treat the hook that is being retried as successful.
     SkipHook,
-    /// Test these settings. Needs cluster version 4.
+    /// Test these settings.
     Test(Box<SourceDefinition>),
-    /// Abandon the switchover in progress. Needs cluster version 4.
+    /// Abandon the switchover in progress.
     Cancel,
-    /// Check that this server fits the role. Forwarding it needs cluster version 6.
+    /// Check that this server fits the role.
     Admit(Box<SourceDefinition>, Role),
 }
 
@@ -153,8 +153,8 @@ impl Reconciler {
     }
 
     fn note_version(&mut self, view: &View<'_>) {
-        self.follows_upgrade |=
-            view.applied.cluster_version < Version::FOURTH && view.intents.last_id > 0;
+        let rules = Rules::of(view.applied.cluster_version);
+        self.follows_upgrade |= !rules.dates_variables_correctly && view.intents.last_id > 0;
     }
 
     /// Returns when the latest visit to the source was started, if it logged in or got no answer at all.

@@ -59,6 +59,9 @@ pub(crate) fn assert_action(view: &View, now: &Observation, action: &Action) {
             *placement == registry.streams[id].placement,
             "a stream gets only the placement in the saved registry"
         ),
-        Action::OfferLeadership(..) | Action::Share(..) | Action::Report(_) => {}
+        Action::AdoptVersion(..)
+        | Action::OfferLeadership(..)
+        | Action::Share(..)
+        | Action::Report(_) => {}
     }
 }

@@ -335,14 +335,6 @@ impl View {
                 alerts.extend(copy.alerts.iter().find(is_its_corruption).cloned());
             }
         }
-        // Before cluster version 5, a copy does not send this alert to its leader.
-        alerts.retain(|alert| alert.kind != Kind::SlowLink);
-        for (node, copy) in self.copies(id) {
-            let is_own = |alert: &&Alert| {
-                alert.kind == Kind::SlowLink && configured(NodeId(alert.node)) == node
-            };
-            alerts.extend(copy.alerts.iter().filter(is_own).cloned());
-        }
         alerts.retain_mut(|one| {
             one.node = configured(NodeId(one.node)).0;
             match one.kind {

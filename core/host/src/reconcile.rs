@@ -63,6 +63,8 @@ pub enum Action {
     Change(Box<RegistryChange>),
     /// Pass a placement and the initial source to the running copy.
     Place(StreamId, Placement, Option<Box<SourceDefinition>>),
+    /// Pass the cluster version of the default stream to the running copy.
+    AdoptVersion(StreamId, Version),
     OfferLeadership(StreamId, NodeId),
     Share(StreamId, Share),
     /// Send this to all other nodes.
@@ -74,6 +76,7 @@ pub enum Action {
 enum Paced {
     Reopen(CopyId),
     Place(StreamId),
+    AdoptVersion(StreamId),
     Change(StreamId),
     Share,
     Report,
@@ -380,13 +383,16 @@ impl Round<'_> {
 
     /// Carries the placement from the registry into the stream, and its progress back.
     fn lead(&mut self, id: StreamId, stream: &Stream, status: &CopyStatus) {
-        let predates_founding =
-            self.now.default.as_ref().is_some_and(|default| {
-                default.is_current && default.cluster_version < Version::FIFTH
-            });
+        if let Some(default) = &self.now.default
+            && default.cluster_version > status.cluster_version
+            && self.is_due(Paced::AdoptVersion(id), RETRY_MS)
+        {
+            self.actions
+                .push(Action::AdoptVersion(id, default.cluster_version));
+        }
         // The source comes only afterwards, so a stream that is created again has acknowledged nothing.
-        if stream.is_new() && !predates_founding {
-            if status.is_stable_leader && status.cluster_version >= Version::FOURTH {
+        if stream.is_new() {
+            if status.is_stable_leader {
                 self.change(id, StreamChange::Founded);
             }
         } else if status.placement_version < stream.placement.version {
@@ -468,16 +474,8 @@ impl Round<'_> {
             }
             return;
         }
-        let version = self
-            .now
-            .default
-            .as_ref()
-            .map(|status| status.cluster_version);
         let address = &own.endpoints.mysql;
-        if version >= Some(Version::SIXTH)
-            && !address.is_empty()
-            && self.is_due(Paced::Address, REPORT_MS)
-        {
+        if !address.is_empty() && self.is_due(Paced::Address, REPORT_MS) {
             self.actions
                 .push(Action::Report(Report::of_address(address)));
         }

@@ -285,7 +285,7 @@ fn default_stream_has_the_whole_node_only_while_it_is_alone() {
 }
 
 #[test]
-fn trailer_has_what_version_4_cannot_decode() {
+fn report_keeps_newer_alerts_where_version_6_skips_them() {
     let alert = |kind| Alert {
         kind,
         node: 1,
@@ -303,26 +303,20 @@ fn trailer_has_what_version_4_cannot_decode() {
         .into(),
         ..Report::default()
     };
-    let mut sent = with(vec![alert(Kind::DiskFull), alert(Kind::SlowLink)]);
+    let mut sent = with(vec![alert(Kind::DiskFull), alert(Kind::UpgradePending)]);
     for copy in sent.copies.values_mut() {
         copy.details.free_bytes = Some(7);
     }
     let old = with(vec![alert(Kind::DiskFull)]);
     assert_eq!(postcard::from_bytes(&sent.encode()), Ok(old.clone()));
     assert_eq!(Report::decode(&sent.encode()), Some(sent));
-    let from_old = postcard::to_stdvec(&old).expect("encoded");
-    assert_eq!(Report::decode(&from_old), Some(old));
 
-    let sent = with(vec![alert(Kind::SlowLink), alert(Kind::VotersMissing)]);
-    let bytes = sent.encode();
-    let (_, trailer): (Report, Vec<(CopyDetails, Vec<Alert>)>) =
-        postcard::from_bytes(&bytes).expect("decoded");
-    assert_eq!(
-        trailer[0].1,
-        [alert(Kind::SlowLink)],
-        "version 5 reads this far"
-    );
-    assert_eq!(Report::decode(&bytes), Some(sent));
+    // Version 6 spreads its alerts over all three parts.
+    let trailer = vec![(CopyDetails::default(), vec![alert(Kind::SlowLink)])];
+    let later = postcard::to_stdvec(&alert(Kind::VotersMissing)).expect("encoded");
+    let bytes = postcard::to_stdvec(&(old, trailer, vec![(StreamId(1), later)])).expect("encoded");
+    let all = [Kind::DiskFull, Kind::SlowLink, Kind::VotersMissing].map(alert);
+    assert_eq!(Report::decode(&bytes), Some(with(all.to_vec())));
 }
 
 #[test]

@@ -6,7 +6,6 @@ use kingbus_api::alert::{Alert, Kind};
 use kingbus_api::streams::{CopyDetails, CopySummary, DEFAULT};
 use kingbus_base::checksum::crc32c;
 use kingbus_base::types::{NodeId, StreamId};
-use kingbus_base::version::Version;
 use kingbus_log::members::configured;
 use kingbus_log::state::streams::{Addresses, Registry};
 use serde::{Deserialize, Serialize};
@@ -79,8 +78,8 @@ impl Saved {
     }
 }
 
-/// What follows a report, where a node of cluster version 4 ignores it: for each copy in order, its
-/// details and its alerts of version 5.
+/// What follows a report: for each copy in order, its details and more alerts, which only
+/// version 6 sends here.
 type Trailer = Vec<(CopyDetails, Vec<Alert>)>;
 
 /// What follows the [`Trailer`]: the later alerts. Each is encoded separately, so that a node skips only
@@ -99,19 +98,13 @@ impl Report {
         let mut trailer = Trailer::with_capacity(report.copies.len());
         let mut later = LaterAlerts::new();
         for (id, copy) in &mut report.copies {
-            for alert in copy
-                .alerts
-                .extract_if(.., |alert| alert.kind.version() > Version::FIFTH)
-            {
+            for alert in copy.alerts.extract_if(.., |alert| alert.kind.is_tagged()) {
                 later.push((
                     *id,
                     postcard::to_stdvec(&alert).expect("an alert can be encoded"),
                 ));
             }
-            let newer = copy
-                .alerts
-                .extract_if(.., |alert| alert.kind.version() > Version::FOURTH);
-            trailer.push((copy.details, newer.collect()));
+            trailer.push((copy.details, Vec::new()));
         }
         postcard::to_stdvec(&(report, trailer, later)).expect("a report can be encoded")
     }

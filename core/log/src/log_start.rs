@@ -10,8 +10,9 @@ use kingbus_binlog::gtid::Uuid;
 use super::record::Kind;
 use super::scan::{Read, scan};
 use crate::error::LogError;
+use crate::state::applied::Applied;
 use crate::state::base::Base;
-use crate::state::stored::{self, v1, v2, v6};
+use crate::state::stored::{self, v1, v2};
 
 /// The start of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,45 +24,31 @@ pub struct LogStart {
 }
 
 impl LogStart {
-    /// Encodes the record body: one byte for the cluster version, then postcard.
+    /// Encodes the record body: a version byte, then postcard.
     pub fn encode(&self) -> Bytes {
-        let LogStart { first, base } = self;
-        let first = *first;
-        let body = match base {
-            Some(base) if base.applied.cluster_version > Version::FIRST => {
-                let start = v2::LogStart {
-                    first,
-                    base: Some(base.into()),
-                };
-                v6::encode(1, &start, &base.applied)
-            }
-            Some(_) | None => {
-                let base = base.as_ref().map(v1::Base::from);
-                stored::encode(&[1], &v1::LogStart { first, base })
-            }
+        let first = self.first;
+        let Some(base) = &self.base else {
+            return stored::encode(&[1], &v1::LogStart { first, base: None }).into();
         };
-        body.into()
+        let start = v2::LogStart {
+            first,
+            base: Some(base.into()),
+        };
+        stored::encode_state(1, &start, &base.applied).into()
     }
 
-    /// Decodes the output of [`encode`](Self::encode). `knows` is the highest supported version.
+    /// Decodes the output of [`encode`](Self::encode) of any version.
     pub fn decode(body: &[u8], supported_version: Version) -> Result<LogStart, Unreadable> {
-        Ok(
-            match stored::version("a beginning", body, 1, supported_version)? {
-                (Version::FIRST, body) => {
-                    let v1::LogStart { first, base } = stored::decode(body)?;
-                    let base = base.map(Base::from);
-                    LogStart { first, base }
-                }
-                (version, body) => {
-                    let (v2::LogStart { first, base }, extensions) = v6::decode(version, body)?;
-                    let mut base = base.map(Base::from);
-                    if let Some(base) = &mut base {
-                        extensions.restore(&mut base.applied);
-                    }
-                    LogStart { first, base }
-                }
-            },
-        )
+        stored::decode_state("the start of the log", body, 1, supported_version)
+    }
+}
+
+impl stored::State for LogStart {
+    type V1 = v1::LogStart;
+    type V2 = v2::LogStart;
+
+    fn applied_mut(&mut self) -> Option<&mut Applied> {
+        self.base.as_mut().map(|base| &mut base.applied)
     }
 }
 

@@ -2,6 +2,7 @@
 
 use kingbus_base::version::Version;
 use kingbus_log::state::applied::Applied;
+use kingbus_log::state::base::Base;
 use kingbus_log::state::catalog::Command;
 use kingbus_log::state::failover_state::{
     FailoverChange, FailoverState, Policy, PolicyUpdate, Server,
@@ -37,7 +38,7 @@ fn unknown_tag_is_rejected() {
 #[test]
 fn commands_need_version_6() {
     let commands = [
-        Command::SetClusterVersion(Version::SIXTH),
+        Command::SetClusterVersion(Version(6)),
         Command::Purge {
             by: 1,
             number: 2,
@@ -56,8 +57,31 @@ fn commands_need_version_6() {
     ];
     for command in commands {
         let bytes = command.encode();
-        assert!(Command::decode(&bytes, Version::FIFTH).is_err_and(|error| error.is_later()));
-        assert_eq!(Command::decode(&bytes, Version::SIXTH), Ok(command));
+        assert!(Command::decode(&bytes, Version(5)).is_err_and(|error| error.is_later()));
+        assert_eq!(Command::decode(&bytes, Version(6)), Ok(command));
+    }
+}
+
+#[test]
+fn version_7_has_the_same_layout_under_a_number_that_version_6_rejects() {
+    let mut base = state().base.expect("it has one");
+    base.applied.cluster_version = Version(7);
+    let text =
+        "a snapshot has format version 7, but this binary supports only up to 6. Upgrade kingbus";
+    let decoded = Base::decode(&base.encode(), Version(6));
+    assert_eq!(decoded.expect_err("it is later").to_string(), text);
+    assert_eq!(
+        Base::decode(&base.encode(), Version(7)).as_ref(),
+        Ok(&*base)
+    );
+    let (by, number) = (1, 2);
+    for command in [
+        Command::SetClusterVersion(Version(7)),
+        Command::Purge { by, number, base },
+    ] {
+        let bytes = command.encode();
+        assert!(Command::decode(&bytes, Version(6)).is_err_and(|error| error.is_later()));
+        assert_eq!(Command::decode(&bytes, Version(7)), Ok(command));
     }
 }
 
@@ -88,7 +112,7 @@ pub(crate) fn state() -> Applied {
             host: "a".to_owned(),
             port: 7,
         };
-        applied.cluster_version = Version::SIXTH;
+        applied.cluster_version = Version(6);
         applied.catalog.safeguards = Safeguards {
             expected_voters: 3,
             maintenance: [server.clone()].into(),

@@ -157,7 +157,7 @@ fn entries_read_back() {
         step(&four(), &[remove(1)]).leave(),
     ];
     for entry in entries {
-        let read = Reconfiguration::decode(&entry.encode(), Version::FIRST).expect("read");
+        let read = Reconfiguration::decode(&entry.encode(), Version(1)).expect("read");
         assert_eq!(
             (read.members, read.change.changes),
             (entry.members, entry.change.changes)
@@ -194,6 +194,6 @@ fn future_voters_keep_their_places_among_the_voters() {
 fn only_a_change_with_a_future_voter_needs_the_second_version() {
     let entry = four().change(&[add_voter(5)]).expect("it is possible");
     let read = |supported_version| Reconfiguration::decode(&entry.encode(), supported_version);
-    assert_eq!(read(Version::SECOND), Ok(entry.clone()));
-    assert!(read(Version::FIRST).is_err_and(|error| error.is_later()));
+    assert_eq!(read(Version(2)), Ok(entry.clone()));
+    assert!(read(Version(1)).is_err_and(|error| error.is_later()));
 }

@@ -15,13 +15,14 @@ use kingbus_log::state::catalog::Command;
 use kingbus_log::state::cdc::{
     self, Cdc, CdcChange, ConsumerState, QueryServer, Sink, SinkChange, SinkDefinition,
 };
-use kingbus_log::state::index::Checkpoint;
 use kingbus_log::state::schemas::Tracking;
 use kingbus_log::state::streams::{
     self, Addresses, Placement, Registry, RegistryChange, Stream, StreamChange,
 };
 
-use crate::released_formats::{checkpoint, definition, of_third, released};
+use crate::released_formats::{
+    assert_checkpoint, assert_command, checkpoint, definition, of_third, released,
+};
 
 const FOURTH: &str = include_str!("released/254a4b1d.txt");
 
@@ -29,20 +30,14 @@ const FOURTH: &str = include_str!("released/254a4b1d.txt");
 fn commands_are_read_and_written_to_the_byte() {
     let released = released(FOURTH);
     for (name, command) in commands() {
-        assert_eq!(command.encode(), released[name], "{name}");
-        assert!(Command::decode(&released[name], Version::THIRD).is_err_and(|e| e.is_later()));
-        assert_eq!(
-            Command::decode(&released[name], Version::FOURTH),
-            Ok(command)
-        );
+        assert!(Command::decode(&released[name], Version(3)).is_err_and(|e| e.is_later()));
+        assert_command(&released[name], &command, Version(4));
     }
 }
 
 #[test]
-fn checkpoint_is_read_and_written_to_the_byte() {
-    let (bytes, checkpoint) = (&released(FOURTH)["checkpoint"], checkpoint(state()));
-    assert_eq!(checkpoint.encode(), *bytes);
-    assert_eq!(Checkpoint::decode(bytes), Ok(checkpoint));
+fn checkpoint_is_read() {
+    assert_checkpoint(&released(FOURTH)["checkpoint"], &checkpoint(state()));
 }
 
 fn commands() -> BTreeMap<&'static str, Command> {
@@ -60,7 +55,7 @@ fn commands() -> BTreeMap<&'static str, Command> {
         ("purge", Command::Purge { by, number, base }),
         (
             "set-cluster-version",
-            Command::SetClusterVersion(Version::FOURTH),
+            Command::SetClusterVersion(Version(4)),
         ),
         ("place", Command::Place(placement())),
     ];
@@ -165,7 +160,7 @@ fn registry_changes() -> Vec<(&'static str, RegistryChange)> {
 /// Returns a state in which every field of version 4 is set, also in its base.
 pub(crate) fn state() -> Applied {
     let raise = |applied: &mut Applied, tracking| {
-        applied.cluster_version = Version::FOURTH;
+        applied.cluster_version = Version(4);
         applied.schema_tracking = tracking;
         applied.catalog.cdc = cdc();
         applied.catalog.registry = registry();

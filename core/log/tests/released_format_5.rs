@@ -13,12 +13,11 @@ use kingbus_log::state::applied::Applied;
 use kingbus_log::state::catalog::Command;
 use kingbus_log::state::cdc::{CdcChange, SinkChange, SinkUpdate};
 use kingbus_log::state::delivery::{CommitId, Delivery, DeliveryChange, Fencing};
-use kingbus_log::state::index::Checkpoint;
 use kingbus_log::state::stale_tables::Sweep;
 use kingbus_log::state::streams::{RegistryChange, StreamChange};
 
 use crate::released_format_4::{self, addresses, job, registry};
-use crate::released_formats::{checkpoint, released};
+use crate::released_formats::{assert_checkpoint, assert_command, checkpoint, released};
 
 const FIFTH: &str = include_str!("released/4e67da23.txt");
 
@@ -26,20 +25,14 @@ const FIFTH: &str = include_str!("released/4e67da23.txt");
 fn commands_are_read_and_written_to_the_byte() {
     let released = released(FIFTH);
     for (name, command) in commands() {
-        assert_eq!(command.encode(), released[name], "{name}");
-        assert!(Command::decode(&released[name], Version::FOURTH).is_err_and(|e| e.is_later()));
-        assert_eq!(
-            Command::decode(&released[name], Version::FIFTH),
-            Ok(command)
-        );
+        assert!(Command::decode(&released[name], Version(4)).is_err_and(|e| e.is_later()));
+        assert_command(&released[name], &command, Version(5));
     }
 }
 
 #[test]
-fn checkpoint_is_read_and_written_to_the_byte() {
-    let bytes = &released(FIFTH)["checkpoint"];
-    assert_eq!(checkpoint(state()).encode(), *bytes);
-    assert_eq!(Checkpoint::decode(bytes), Ok(checkpoint(state())));
+fn checkpoint_is_read() {
+    assert_checkpoint(&released(FIFTH)["checkpoint"], &checkpoint(state()));
 }
 
 #[test]
@@ -47,7 +40,7 @@ fn moved_member_is_read_and_written_to_the_byte() {
     let bytes = &released(FIFTH)["members"];
     assert_eq!(reconfiguration().encode(), *bytes);
     assert_eq!(
-        Reconfiguration::decode(bytes, Version::FIFTH),
+        Reconfiguration::decode(bytes, Version(5)),
         Ok(reconfiguration())
     );
 }
@@ -84,7 +77,7 @@ fn commands() -> Vec<(&'static str, Command)> {
         ("purge", Command::Purge { by, number, base }),
         (
             "set-cluster-version",
-            Command::SetClusterVersion(Version::FIFTH),
+            Command::SetClusterVersion(Version(5)),
         ),
         ("update-sink", Command::Cdc { by, number, change }),
         ("replace", of_registry(RegistryChange::Replace(recovering))),
@@ -148,7 +141,7 @@ pub(crate) fn state() -> Applied {
         for change in delivery_changes(scn) {
             delivery.apply(change);
         }
-        applied.cluster_version = Version::FIFTH;
+        applied.cluster_version = Version(5);
         applied.catalog.cdc.deliveries = [("orders".to_owned(), delivery)].into();
         applied.members.set_moved(&[NodeId(1)]);
     };

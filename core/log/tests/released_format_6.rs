@@ -26,11 +26,8 @@ fn commands_are_read_and_written_to_the_byte() {
     let released = released(SIXTH);
     for (name, command) in commands() {
         assert_eq!(command.encode(), released[name], "{name}");
-        assert!(Command::decode(&released[name], Version::FIFTH).is_err_and(|e| e.is_later()));
-        assert_eq!(
-            Command::decode(&released[name], Version::SIXTH),
-            Ok(command)
-        );
+        assert!(Command::decode(&released[name], Version(5)).is_err_and(|e| e.is_later()));
+        assert_eq!(Command::decode(&released[name], Version(6)), Ok(command));
     }
 }
 
@@ -58,7 +55,7 @@ fn commands() -> Vec<(&'static str, Command)> {
         ("purge", Command::Purge { by, number, base }),
         (
             "set-cluster-version",
-            Command::SetClusterVersion(Version::SIXTH),
+            Command::SetClusterVersion(Version(6)),
         ),
         (
             "update-policy",

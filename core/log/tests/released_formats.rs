@@ -1,5 +1,5 @@
-//! Tests that data stored by released binaries is decoded correctly, and is encoded byte for byte
-//! the same while the cluster runs at that version.
+//! Tests that data stored by released binaries is decoded correctly. A command is encoded byte for byte
+//! the same, and a state in the layout of version 6.
 //!
 //! `released/COMMIT.txt` has one line per stored format: its name, and the bytes that the binary
 //! built from that commit wrote for the values below.
@@ -33,6 +33,7 @@ use kingbus_protocol::compression::CompressionSettings;
 use kingbus_protocol::encryption::Encryption;
 
 const FIRST: &str = include_str!("released/db0419e.txt");
+const SECOND: &str = include_str!("released/296c620.txt");
 const THIRD: &str = include_str!("released/03723650.txt");
 
 /// Returns the bytes of each stored format, by name.
@@ -45,6 +46,39 @@ pub(crate) fn released(text: &str) -> BTreeMap<&str, Vec<u8>> {
     };
     let lines = text.lines().map(|line| line.split_once(' ').expect(line));
     lines.map(|(name, hex)| (name, bytes(hex))).collect()
+}
+
+/// Checks a command against the bytes that a version before 6 wrote.
+pub(crate) fn assert_command(bytes: &[u8], command: &Command, version: Version) {
+    assert_eq!(Command::decode(bytes, version).as_ref(), Ok(command));
+    if matches!(
+        command,
+        Command::Purge { .. } | Command::SetClusterVersion(_)
+    ) {
+        let decoded = Command::decode(&command.encode(), Version(6));
+        assert_eq!(decoded.as_ref(), Ok(command));
+    } else {
+        assert_eq!(command.encode(), bytes, "{command:?}");
+    }
+}
+
+/// Checks a checkpoint against the bytes that a version before 6 wrote.
+pub(crate) fn assert_checkpoint(bytes: &[u8], checkpoint: &Checkpoint) {
+    for bytes in [bytes, &checkpoint.encode()] {
+        assert_eq!(Checkpoint::decode(bytes).as_ref(), Ok(checkpoint));
+    }
+}
+
+fn assert_base(bytes: &[u8], base: &Base) {
+    for bytes in [bytes, &base.encode()] {
+        assert_eq!(Base::decode(bytes, Version(6)).as_ref(), Ok(base));
+    }
+}
+
+fn assert_log_start(bytes: &[u8], start: &LogStart) {
+    for bytes in [bytes, &start.encode()] {
+        assert_eq!(LogStart::decode(bytes, Version(6)).as_ref(), Ok(start));
+    }
 }
 
 fn set(text: &str) -> GtidSet {
@@ -163,7 +197,7 @@ fn applied() -> Applied {
         log_bytes: 77_000,
         base: None,
         first_file: Some("binlog.000002".into()),
-        cluster_version: Version::FIRST,
+        cluster_version: Version(1),
         skipped: GtidSet::new(),
         ancestors: Vec::new(),
         schemas: None,
@@ -230,7 +264,7 @@ fn account() -> AccountChange {
 /// Returns a state that only version 2 can store.
 fn of_second() -> Applied {
     let second = |applied: Applied| Applied {
-        cluster_version: Version::SECOND,
+        cluster_version: Version(2),
         skipped: set("A:99"),
         ..applied
     };
@@ -325,7 +359,7 @@ fn intents(id: u64) -> Intents {
 /// Returns a state of version 3. It and its base have the intents of these operations, if any.
 pub(crate) fn of_third(own: Option<u64>, in_base: Option<u64>) -> Applied {
     let raise = |applied: &mut Applied, id: Option<u64>| {
-        applied.cluster_version = Version::THIRD;
+        applied.cluster_version = Version(3);
         applied.catalog.failover_state.policy.attaches = id.is_some();
         applied.catalog.failover_state.intents = id.map(intents).unwrap_or_default();
     };
@@ -339,7 +373,7 @@ pub(crate) fn of_third(own: Option<u64>, in_base: Option<u64>) -> Applied {
 }
 
 #[test]
-fn the_first_version_is_read_and_written_to_the_byte() {
+fn version_1_is_read() {
     let of = released(FIRST);
     let commands = [
         (
@@ -375,15 +409,11 @@ fn the_first_version_is_read_and_written_to_the_byte() {
         ),
     ];
     for (name, command) in commands {
-        assert_eq!(
-            Command::decode(&of[name], Version::FIRST),
-            Ok(command.clone())
-        );
-        assert_eq!(command.encode(), of[name], "{name}");
+        assert_command(&of[name], &command, Version(1));
     }
     let found = members().found();
     assert_eq!(
-        Reconfiguration::decode(&of["members"], Version::FIRST),
+        Reconfiguration::decode(&of["members"], Version(1)),
         Ok(found.clone())
     );
     assert_eq!(found.encode(), of["members"]);
@@ -391,24 +421,19 @@ fn the_first_version_is_read_and_written_to_the_byte() {
         ("beginning", SegmentId(2), Some(base())),
         ("beginning-of-all", SegmentId(1), None),
     ] {
-        let beginning = LogStart { first, base };
-        assert_eq!(
-            LogStart::decode(&of[name], Version::FIRST),
-            Ok(beginning.clone())
-        );
-        assert_eq!(beginning.encode(), of[name], "{name}");
+        assert_log_start(&of[name], &LogStart { first, base });
     }
-    assert_eq!(Base::decode(&of["base"], Version::FIRST), Ok(base()));
-    assert_eq!(base().encode(), of["base"]);
+    let start = LogStart {
+        first: SegmentId(1),
+        base: None,
+    };
+    assert_eq!(start.encode(), of["beginning-of-all"]);
+    assert_base(&of["base"], &base());
     let checkpoint = checkpoint(Applied {
         base: Some(Box::new(base())),
         ..applied()
     });
-    assert_eq!(
-        Checkpoint::decode(&of["checkpoint"]),
-        Ok(checkpoint.clone())
-    );
-    assert_eq!(checkpoint.encode(), of["checkpoint"]);
+    assert_checkpoint(&of["checkpoint"], &checkpoint);
     assert_eq!(BinlogFile::decode(&of["file"]), Ok(file()));
     assert_eq!(file().encode(), of["file"]);
     assert_eq!(Row::decode(&of["row"]), Ok(row()));
@@ -416,134 +441,103 @@ fn the_first_version_is_read_and_written_to_the_byte() {
 }
 
 #[test]
-fn version_2_round_trips_and_an_older_binary_reports_the_version() {
+fn version_2_is_read() {
+    let of = released(SECOND);
     let base = of_second().base.expect("it has one");
     let compression =
         CompressionSettings::of_settings(Some("zstd,zlib"), Some(7)).expect("settings");
-    let compressed = SourceDefinition {
+    let definition = Some(SourceDefinition {
         compression,
         encryption: encrypted(),
         ..definition()
-    };
-    let commands = [
-        Command::SetSource {
-            by: 2,
-            number: 300,
-            definition: Some(compressed),
-        },
-        Command::SetClusterVersion(Version::SECOND),
-        Command::Skip(set("A:7")),
-        Command::Refuse(of_second().catalog.refusal.expect("it has one")),
-        Command::Purge {
-            by: 1,
-            number: 9,
-            base: base.clone(),
-        },
-    ];
-    for command in commands {
-        let body = command.encode();
-        assert_eq!(Command::decode(&body, Version::LAST), Ok(command));
-        let older = Command::decode(&body, Version::FIRST);
-        let text = older.expect_err("it is later").to_string();
-        assert_eq!(
-            text,
-            "a command has format version 2, but this binary supports only up to 1. Upgrade kingbus"
-        );
+    });
+    let (by, number) = (2, 300);
+    let refusal = of_second().catalog.refusal.expect("it has one");
+    for (name, command) in [
+        (
+            "set-source",
+            Command::SetSource {
+                by,
+                number,
+                definition,
+            },
+        ),
+        (
+            "set-cluster-version",
+            Command::SetClusterVersion(Version(2)),
+        ),
+        ("skip", Command::Skip(set("A:7"))),
+        ("refuse", Command::Refuse(refusal)),
+        (
+            "purge",
+            Command::Purge {
+                by,
+                number,
+                base: base.clone(),
+            },
+        ),
+    ] {
+        assert_command(&of[name], &command, Version(2));
     }
-    assert_eq!(
-        Base::decode(&base.encode(), Version::LAST),
-        Ok(*base.clone())
-    );
-    assert!(Base::decode(&base.encode(), Version::FIRST).is_err_and(|e| e.is_later()));
-    let checkpoint = checkpoint(of_second());
-    assert_eq!(Checkpoint::decode(&checkpoint.encode()), Ok(checkpoint));
-    let beginning = LogStart {
+    assert_base(&of["base"], &base);
+    assert_checkpoint(&of["checkpoint"], &checkpoint(of_second()));
+    let start = LogStart {
         first: SegmentId(9),
         base: Some(*base),
     };
-    assert_eq!(
-        LogStart::decode(&beginning.encode(), Version::LAST),
-        Ok(beginning)
-    );
+    assert_log_start(&of["beginning"], &start);
 }
 
 #[test]
-fn version_3_state_round_trips_with_the_intents_of_its_base() {
-    for (own, in_base) in [
-        (Some(8), Some(7)),
-        (Some(8), None),
-        (None, Some(7)),
-        (None, None),
-    ] {
-        let applied = of_third(own, in_base);
-        let base = applied.base.clone().expect("it has one");
-        let checkpoint = checkpoint(applied);
-        assert_eq!(Checkpoint::decode(&checkpoint.encode()), Ok(checkpoint));
-
-        let bytes = base.encode();
-        assert_eq!(Base::decode(&bytes, Version::THIRD), Ok(*base.clone()));
-        assert!(Base::decode(&bytes, Version::SECOND).is_err_and(|e| e.is_later()));
-
-        let start = LogStart {
-            first: SegmentId(9),
-            base: Some(*base.clone()),
-        };
-        let bytes = start.encode();
-        assert_eq!(LogStart::decode(&bytes, Version::THIRD), Ok(start));
-        assert!(LogStart::decode(&bytes, Version::SECOND).is_err_and(|e| e.is_later()));
-
-        let purge = Command::Purge {
-            by: 1,
-            number: 9,
-            base,
-        };
-        assert_eq!(Command::decode(&purge.encode(), Version::THIRD), Ok(purge));
-    }
+fn version_3_is_read() {
+    let (of, applied) = (released(THIRD), of_third(Some(8), Some(7)));
+    assert_base(&of["base"], applied.base.as_ref().expect("it has one"));
+    assert_checkpoint(&of["checkpoint"], &checkpoint(applied));
+    let command = Command::SetIntents(Box::new(intents(8)));
+    assert_command(&of["set-intents"], &command, Version(3));
 }
 
 #[test]
-fn version_3_is_written_to_the_byte() {
-    let applied = of_third(Some(8), Some(7));
-    let base = applied.base.clone().expect("it has one");
-    let intents = Command::SetIntents(Box::new(intents(8)));
-    let written: [(&str, Vec<u8>); 3] = [
-        ("base", base.encode().to_vec()),
-        ("checkpoint", checkpoint(applied).encode().to_vec()),
-        ("set-intents", intents.encode().to_vec()),
+fn later_versions_omitted_their_empty_extensions() {
+    let shorter = [
+        (SECOND, of_second(), 3),
+        (THIRD, of_third(Some(8), Some(7)), 4),
     ];
-    assert_eq!(BTreeMap::from(written), released(THIRD));
+    for (text, applied, first_version) in shorter {
+        for version in first_version..=5 {
+            let mut bytes = released(text)["checkpoint"].clone();
+            bytes[0] = version + 1;
+            assert_eq!(Checkpoint::decode(&bytes), Ok(checkpoint(applied.clone())));
+        }
+    }
 }
 
 #[test]
-fn version_2_binary_rejects_only_the_commands_that_need_version_3() {
-    let policy = |attaches| Command::ChangeFailover {
-        by: 2,
-        number: 300,
-        change: FailoverChange::Policy(Policy {
-            after_ms: Some(5_000),
-            promotes: true,
-            attaches,
-        }),
-    };
-    let base = of_third(None, Some(7)).base.expect("it has one");
-    for command in [
-        Command::SetIntents(Box::new(intents(8))),
-        Command::SetIntents(Box::default()),
-        Command::SetClusterVersion(Version::THIRD),
-        Command::Purge {
-            by: 1,
-            number: 9,
-            base,
-        },
-        policy(true),
-    ] {
-        let bytes = command.encode();
-        let older = Command::decode(&bytes, Version::SECOND);
-        assert!(older.is_err_and(|e| e.is_later()), "{command:?}");
-        assert_eq!(Command::decode(&bytes, Version::THIRD), Ok(command));
+fn old_state_keeps_its_intents_apart_from_those_of_its_base() {
+    for (own, in_base) in [(Some(8), None), (None, Some(7)), (None, None)] {
+        let checkpoint = checkpoint(of_third(own, in_base));
+        assert_eq!(Checkpoint::decode(&checkpoint.encode()), Ok(checkpoint));
     }
-    let bytes = policy(false).encode();
-    assert_eq!(Command::decode(&bytes, Version::SECOND), Ok(policy(false)));
+}
+
+#[test]
+fn policy_is_stored_in_the_oldest_format_that_holds_it() {
+    for (attaches, version) in [(false, 2), (true, 3)] {
+        let command = Command::ChangeFailover {
+            by: 2,
+            number: 300,
+            change: FailoverChange::Policy(Policy {
+                after_ms: Some(5_000),
+                promotes: true,
+                attaches,
+            }),
+        };
+        assert_eq!(command.version(), Version(version));
+        assert_eq!(
+            Command::decode(&command.encode(), Version::LAST),
+            Ok(command)
+        );
+    }
 }
 
 #[test]
@@ -558,7 +552,7 @@ fn a_byte_too_much_or_an_unknown_version_is_refused() {
     assert!(Row::decode(&longer("row")).is_err_and(malformed));
     let later = |name: &str, at: usize| {
         let mut bytes = of[name].clone();
-        bytes[at] = 9;
+        bytes[at] = 99;
         bytes
     };
     assert!(Command::decode(&later("begin", 1), Version::LAST).is_err_and(|e| e.is_later()));

@@ -45,6 +45,10 @@ pub struct Config {
     pub options: NodeOptions,
     /// The highest supported version. This is the binary's latest version, except in upgrade tests.
     pub supported_version: Version,
+    /// A named stream takes its cluster version from the default stream.
+    pub is_named_stream: bool,
+    /// When this node first ran with a binary that supports more than the cluster version, in Unix seconds.
+    pub upgraded_unix_s: Option<u64>,
 }
 
 impl Config {

@@ -67,31 +67,15 @@ fn leader_and_stopped_node_move_without_an_election() {
 }
 
 #[test]
-fn move_needs_cluster_version_5() {
-    let mut cluster = Cluster {
-        old_binary: Some((3, Version::FOURTH)),
-        ..Cluster::default()
-    }
-    .found();
-    for node in [1, 2] {
-        assert!(
-            cluster
-                .change(node, update(2, "new"))
-                .is_err_and(|text| text.contains("Upgrade all nodes"))
-        );
-    }
-}
-
-#[test]
 fn move_survives_the_log_and_a_snapshot() {
     let entry = moved().found();
     assert_eq!(
-        Reconfiguration::decode(&entry.encode(), Version::FIFTH).ok(),
+        Reconfiguration::decode(&entry.encode(), Version::LAST).ok(),
         Some(entry)
     );
     let applied = Applied {
         members: moved(),
-        cluster_version: Version::FIFTH,
+        cluster_version: Version::LAST,
         ..Applied::default()
     };
     let mut base = Base {
@@ -99,10 +83,7 @@ fn move_survives_the_log_and_a_snapshot() {
         term: Term(1),
     };
     base.applied = base.state();
-    assert_eq!(
-        Base::decode(&base.encode(), Version::FIFTH).ok(),
-        Some(base)
-    );
+    assert_eq!(Base::decode(&base.encode(), Version::LAST).ok(), Some(base));
 }
 
 #[test]

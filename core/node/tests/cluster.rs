@@ -2,7 +2,6 @@
 
 use kingbus_api::states::NodeRole;
 use kingbus_base::types::{NodeId, TICK_MS};
-use kingbus_base::version::Version;
 use kingbus_log::members::{MemberChange, Members};
 use kingbus_node::config::ELECTION_TICKS;
 use kingbus_node::corrupt_node_reports;
@@ -210,20 +209,6 @@ fn learner_whose_disk_failed_after_its_check_is_not_promoted() {
     cluster.wait(2_000);
     let refusal = cluster.change(leader, MemberChange::Promote(NodeId(4)));
     assert!(refusal.is_err_and(|text| text.contains("node 4")));
-}
-
-#[test]
-fn future_voter_is_refused_while_a_member_cannot_read_of_one() {
-    let mut cluster = Cluster {
-        old_binary: Some((3, Version::FIRST)),
-        ..Cluster::default()
-    }
-    .found();
-    let (leader, _) = cluster.roles();
-    let (id, address) = (NodeId(4), "n4".to_owned());
-    let refusal = cluster.change(leader, MemberChange::AddVoter { id, address });
-    assert!(refusal.is_err_and(|text| text.contains("upgrade all nodes")));
-    assert_eq!(cluster.members(leader), FOUNDERS);
 }
 
 #[test]

@@ -11,7 +11,6 @@ use kingbus_node::Node;
 use kingbus_node::config::PROMOTION_LAG_ENTRIES_MAX;
 use kingbus_node::envelope::{ENVELOPE_ONLY, Envelope};
 use kingbus_node::io::{AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Input, PeerInput};
-use kingbus_protocol::compression::CompressionSettings;
 use raft::eraftpb::{Message, MessageType};
 
 use crate::support::{member, upstream};
@@ -228,30 +227,5 @@ fn a_learner_is_promoted_only_when_nearly_caught_up() {
         let expected = format!("node 3 lags by {lacks} Raft entries");
         assert_eq!(why.contains(&expected), refused, "{lacks}: {why}");
         assert!(refused || why.is_empty(), "{why}");
-    }
-}
-
-#[test]
-fn compression_towards_the_source_waits_until_all_members_can_read_it() {
-    let compressed = |algorithms| {
-        set_source(SourceDefinition {
-            compression: CompressionSettings::of_settings(Some(algorithms), None)
-                .expect("settings"),
-            ..upstream::definition("db1", Start::Earliest)
-        })
-    };
-    for (supported_version, algorithms, refused) in [
-        (Version::FIRST, "zstd", true),
-        (Version::FIRST, "uncompressed", false),
-        (Version::LAST, "zstd", false),
-    ] {
-        let mut leader = Leader::among(member::two(), [1, 1], supported_version);
-        leader.talk(compressed(algorithms));
-        let why = leader.refused.pop().unwrap_or_default();
-        assert_eq!(
-            why.contains("upgrade"),
-            refused,
-            "{supported_version}, {algorithms}: {why}"
-        );
     }
 }

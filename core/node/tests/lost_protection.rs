@@ -2,7 +2,6 @@
 
 use kingbus_api::alert::Kind;
 use kingbus_base::types::NodeId;
-use kingbus_base::version::Version;
 use kingbus_log::members::MemberChange;
 use kingbus_node::config::{NodeOptions, SharedSettings};
 use kingbus_node::io::{AdminInput, Input};
@@ -42,19 +41,6 @@ fn learner_without_the_archive_raises_an_alert() {
     set_archives(&mut cluster, [Some(7); 3]);
     cluster.wait(12_000);
     assert_eq!(cluster.alert(1, Kind::ConfigMismatch), None);
-}
-
-#[test]
-fn settings_are_not_sent_to_an_older_node() {
-    let mut cluster = Cluster {
-        old_binary: Some((3, Version::FIFTH)),
-        ..Cluster::default()
-    }
-    .found();
-    set_archives(&mut cluster, [Some(7); 3]);
-    cluster.wait(10_000);
-    let sent = cluster.machines[&1].control_messages.concat();
-    assert!(!String::from_utf8_lossy(&sent).contains("archive.url"));
 }
 
 /// Returns a cluster from which a follower was removed, and its leader.

@@ -26,4 +26,5 @@ mod spares;
 mod standalone;
 mod stop_check;
 mod support;
+mod upgrade;
 mod wiped_disk;

@@ -44,6 +44,8 @@ fn config() -> Config {
         },
         options: Default::default(),
         supported_version: kingbus_base::version::Version::LAST,
+        is_named_stream: false,
+        upgraded_unix_s: None,
     }
 }
 

@@ -51,14 +51,19 @@ impl Alone {
             limits,
             options: Default::default(),
             supported_version: kingbus_base::version::Version::LAST,
+            is_named_stream: false,
+            upgraded_unix_s: None,
         };
-        Alone {
+        let mut alone = Alone {
             node: Node::new(config, Recovered::default()),
             members,
             pieces: PIECES_MANY,
             has_misdated: false,
             searches: 0,
-        }
+        };
+        // It takes commands once it has written its cluster version.
+        alone.told(Input::Tick);
+        alone
     }
 
     /// Creates a node with one file that can be purged.

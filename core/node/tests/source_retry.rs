@@ -59,6 +59,8 @@ impl Alone {
             limits: Default::default(),
             options: Default::default(),
             supported_version: kingbus_base::version::Version::LAST,
+            is_named_stream: false,
+            upgraded_unix_s: None,
         };
         let mut alone = Alone {
             node: Node::new(config, Recovered::default()),

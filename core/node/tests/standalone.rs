@@ -29,6 +29,8 @@ fn config() -> Config {
         limits: Default::default(),
         options: Default::default(),
         supported_version: Version::LAST,
+        is_named_stream: false,
+        upgraded_unix_s: None,
     }
 }
 

@@ -224,7 +224,6 @@ fn has_same_shape(table: &Definition, shadow: &Definition) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use kingbus_base::version::Version;
 
     use super::*;
     use crate::merge::tests::{ddl, tracked};
@@ -236,8 +235,7 @@ mod tests {
         for (number, text) in (12..).zip(script.split("; ")) {
             ddl(&mut history, number, text);
         }
-        let history =
-            History::decode(&history.encode(Version::SIXTH).expect("small")).expect("valid");
+        let history = history.reloaded(6);
         let statement = Statement {
             text: "RENAME TABLE t TO _t_old, _t_new TO t".into(),
             ..Statement::default()

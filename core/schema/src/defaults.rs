@@ -61,7 +61,6 @@ impl Definition {
 
 #[cfg(test)]
 mod tests {
-    use kingbus_base::version::Version;
 
     use super::*;
     use crate::merge::tests::{ddl, name, read, tracked};
@@ -77,10 +76,6 @@ mod tests {
         Some(vec![(at, Box::new(ColumnDefault::Text(text.to_owned())))])
     }
 
-    fn reloaded(history: &History, version: Version) -> History {
-        History::decode(&history.encode(version).expect("small")).expect("valid")
-    }
-
     #[test]
     fn defaults_follow_ddl_and_keep_their_spelling_after_a_read() {
         let mut history = tracked(&TABLE);
@@ -94,16 +89,13 @@ mod tests {
             12,
             &[("t", "a INT PRIMARY KEY, b INT DEFAULT '-2'")],
         );
-        assert_eq!(
-            defaults(&reloaded(&history, Version::FIFTH)),
-            only(1, "-2.0")
-        );
+        assert_eq!(defaults(&history.reloaded(4)), only(1, "-2.0"));
     }
 
     #[test]
     fn history_of_version_4_gets_its_defaults_from_a_read() {
-        let old = reloaded(&tracked(&TABLE), Version::FOURTH);
-        let mut history = reloaded(&old, Version::FIFTH);
+        let old = tracked(&TABLE).reloaded(2);
+        let mut history = old.reloaded(4);
         assert!(history.lacks_defaults && defaults(&history).is_none());
         read(&mut history, 12, &TABLE);
         assert!(!history.lacks_defaults);

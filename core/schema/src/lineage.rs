@@ -186,7 +186,6 @@ pub(crate) fn folded((database, table): &Name) -> Name {
 
 #[cfg(test)]
 mod tests {
-    use kingbus_base::version::Version;
 
     use crate::merge::tests::{ddl, name, tracked};
     use crate::{History, Selection};
@@ -196,7 +195,7 @@ mod tests {
         for (number, text) in (12..).zip(script.split("; ")) {
             ddl(&mut history, number, text);
         }
-        History::decode(&history.encode(Version::SIXTH).expect("small")).expect("valid")
+        history.reloaded(6)
     }
 
     fn hides(mut selection: Selection, history: &History, table: &str, column: &str) -> bool {
@@ -308,8 +307,7 @@ mod tests {
     #[test]
     fn history_of_version_5_has_to_be_read_again() {
         let history = history_after("ALTER TABLE t COMMENT ''");
-        let older =
-            History::decode(&history.encode(Version::FIFTH).expect("small")).expect("valid");
+        let older = history.reloaded(4);
         assert!(!history.lacks_lineage && older.lacks_lineage);
     }
 }

@@ -122,20 +122,19 @@ fn confirms(shown: &Definition, presumed: &Definition) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use kingbus_base::version::Version;
     use kingbus_binlog::scn::Scn;
 
     use super::*;
     use crate::merge::tests::{columns, ddl, name, read, tracked};
 
     /// The source changes after transaction 20, and the script starts at transaction 22.
-    fn after_failover(script: &str, version: Version) -> History {
+    fn after_failover(script: &str, form: u8) -> History {
         let mut history = tracked(&[("t", "a INT, b INT")]);
         history.continue_after(20, Scn::new(1, 20));
         for (number, text) in (22..).zip(script.split("; ")) {
             ddl(&mut history, number, text);
         }
-        History::decode(&history.encode(version).expect("small")).expect("valid")
+        history.reloaded(form)
     }
 
     #[test]
@@ -156,7 +155,7 @@ mod tests {
                 "",
             ),
         ] {
-            let mut history = after_failover(script, Version::FIFTH);
+            let mut history = after_failover(script, 4);
             assert_eq!(columns(&history, "t", [21]), [""]);
             assert!(history.awaits(&name("t"), 21));
             read(&mut history, 30, &[shown]);
@@ -167,7 +166,7 @@ mod tests {
 
     #[test]
     fn ddl_during_the_read_postpones_the_verdict_to_a_read_that_is_due() {
-        let mut history = after_failover("ALTER TABLE t DROP b", Version::FIFTH);
+        let mut history = after_failover("ALTER TABLE t DROP b", 4);
         read(&mut history, 21, &[("t", "a INT, b INT")]);
         ddl(&mut history, 23, "DROP TABLE t");
         assert!(history.awaits(&name("t"), 21) && history.awaits_any());
@@ -177,7 +176,7 @@ mod tests {
 
     #[test]
     fn nothing_is_presumed_across_a_gap_or_in_version_4() {
-        assert!(!after_failover("ALTER TABLE t DROP b", Version::FOURTH).has_presumptions());
+        assert!(!after_failover("ALTER TABLE t DROP b", 2).has_presumptions());
         let mut history = tracked(&[("t", "a INT")]);
         history.continue_after(20, Scn::new(1, 21));
         assert!(!history.has_presumptions());

@@ -311,10 +311,8 @@ fn renamed_column(mut clause: Cursor<'_>) -> Option<(&str, &str)> {
 
 #[cfg(test)]
 mod tests {
-    use kingbus_base::version::Version;
     use kingbus_binlog::scn::Scn;
 
-    use super::*;
     use crate::Selection;
     use crate::merge::tests::{ddl, read, tracked};
 
@@ -344,8 +342,7 @@ mod tests {
             history.continue_after(20, Scn::new(1, 20));
             read(&mut history, 30, &[(table, "id INT, x INT")]);
             history.forget_before(40);
-            let history =
-                History::decode(&history.encode(Version::FIFTH).expect("small")).expect("valid");
+            let history = history.reloaded(4);
             for selection in [
                 Selection::default().without_columns("d.t.secret"),
                 Selection::default().only_columns("d.t.id,d.t.x"),

@@ -7,7 +7,6 @@ use kingbus_api::schema::SchemaReport;
 use kingbus_api::states::DiskState;
 use kingbus_api::status::Status;
 use kingbus_base::backoff::Backoff;
-use kingbus_base::version::Version;
 
 use super::{Access, History, Name, Scope, SnapshotError, SourceTraits, is_system_database};
 
@@ -27,28 +26,17 @@ const TEXT_CHARS_MAX: usize = 512;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Conditions {
     generation: u64,
-    /// The stored history cannot record what has been read, so each source is read only once.
-    is_old_format: bool,
-    /// The stored history can record the parents of foreign keys.
-    stores_references: bool,
-    /// The same for the inputs of generated columns.
-    stores_lineage: bool,
 }
 
 impl Conditions {
-    /// Returns `None` if nothing may be read now. `is_stored`: the Raft log refers to a history.
-    pub fn of(status: &Status, is_stored: bool) -> Option<Conditions> {
-        let is_old_format = Version(status.cluster_version) < Version::FOURTH;
+    /// Returns `None` if nothing may be read now.
+    pub fn of(status: &Status) -> Option<Conditions> {
         let may_read = status.source.state.is_connected()
             && status.serving
             && status.disk.state == DiskState::Ok
-            && status.schema.as_ref().is_some_and(|schema| !schema.stopped)
-            && (is_stored || !is_old_format);
+            && status.schema.as_ref().is_some_and(|schema| !schema.stopped);
         may_read.then_some(Conditions {
             generation: status.scn.generation(),
-            is_old_format,
-            stores_references: Version(status.cluster_version) >= Version::FIFTH,
-            stores_lineage: Version(status.cluster_version) >= Version::SIXTH,
         })
     }
 }
@@ -101,26 +89,18 @@ impl Schedule {
                 (self.access, self.error) = (None, None);
             }
         }
-        let is_done = conditions?.is_old_format && self.access.is_some();
-        let stores_references = conditions?.stores_references;
-        if let Some(history) = history
-            && stores_references
-        {
+        conditions?;
+        if let Some(history) = history {
             self.unresolved = history.unresolved_children();
             self.unresolved_at_read
                 .retain(|name| self.unresolved.contains(name));
         }
         let needed = match history {
-            Some(_) if is_done => None,
             Some(history)
                 if history.is_read()
-                    && (history.lacks_foreign_keys || history.lacks_defaults)
-                    && stores_references =>
-            {
-                Some(Scope::All)
-            }
-            Some(history)
-                if history.is_read() && history.lacks_lineage && conditions?.stores_lineage =>
+                    && (history.lacks_foreign_keys
+                        || history.lacks_defaults
+                        || history.lacks_lineage) =>
             {
                 Some(Scope::All)
             }
@@ -223,12 +203,7 @@ mod tests {
     use crate::merge::tests::{ddl, name, read, tracked};
     use crate::{ReadOutlook, snapshot};
 
-    const STREAMING: Option<Conditions> = Some(Conditions {
-        generation: 0,
-        is_old_format: false,
-        stores_references: true,
-        stores_lineage: false,
-    });
+    const STREAMING: Option<Conditions> = Some(Conditions { generation: 0 });
 
     /// Runs a schedule for an hour, and returns the seconds at which it started a read.
     fn hour(
@@ -246,54 +221,31 @@ mod tests {
     }
 
     #[test]
-    fn history_without_lineage_is_read_once_that_can_be_stored() {
-        let history = Arc::new(History {
-            lacks_lineage: true,
-            ..tracked(&[("t", "a INT")])
-        });
-        for stores_lineage in [false, true] {
-            let conditions = STREAMING.map(|streaming| Conditions {
-                stores_lineage,
-                ..streaming
+    fn history_without_lineage_or_foreign_keys_is_read_again() {
+        for (lacks_lineage, lacks_foreign_keys) in [(true, false), (false, true)] {
+            let history = Arc::new(History {
+                lacks_lineage,
+                lacks_foreign_keys,
+                ..tracked(&[("t", "a INT")])
             });
-            let read = Schedule::default().next(0, conditions, Some(&history));
-            assert_eq!(read.is_some(), stores_lineage);
+            let read = Schedule::default().next(0, STREAMING, Some(&history));
+            assert_eq!(read.map(|read| read.scope), Some(Scope::All));
         }
     }
 
     #[test]
-    fn history_without_foreign_keys_is_read_once_they_can_be_stored() {
-        let history = Arc::new(History {
-            lacks_foreign_keys: true,
-            ..tracked(&[("t", "a INT")])
-        });
-        for stores_references in [false, true] {
-            let conditions = STREAMING.map(|streaming| Conditions {
-                stores_references,
-                ..streaming
-            });
-            let read = Schedule::default().next(0, conditions, Some(&history));
-            assert_eq!(
-                read.map(|read| read.scope),
-                stores_references.then_some(Scope::All)
-            );
-        }
-    }
-
-    #[test]
-    fn nothing_is_read_or_awaited_while_paused_stopped_or_upgrading() {
-        for (state, stopped, version, disk, expected) in [
-            ("streaming", false, 4, "ok", (true, true)),
-            ("streaming", false, 4, "nearly full", (false, true)),
-            ("failed", false, 4, "ok", (false, true)),
-            ("paused", false, 4, "ok", (false, false)),
-            ("streaming", true, 4, "ok", (false, false)),
-            ("streaming", false, 3, "ok", (false, false)),
+    fn nothing_is_read_or_awaited_while_paused_or_stopped() {
+        for (state, stopped, disk, expected) in [
+            ("streaming", false, "ok", (true, true)),
+            ("streaming", false, "nearly full", (false, true)),
+            ("failed", false, "ok", (false, true)),
+            ("paused", false, "ok", (false, false)),
+            ("streaming", true, "ok", (false, false)),
         ] {
             let status = serde_json::json!({
                 "node": 1, "role": "leader", "term": 1, "commit": 1, "applied": 1, "last": 1, "first": 1,
                 "serving": true, "executed": "", "purged": "", "members": [], "replicas": [],
-                "binlog": {"file": "", "position": 0}, "speaks": version,
+                "binlog": {"file": "", "position": 0},
                 "source": {"state": state, "semi_sync": false}, "disk": {"state": disk, "segment": 1},
                 "schema": {
                     "names": "none", "stopped": stopped,
@@ -301,7 +253,7 @@ mod tests {
                 },
             });
             let mut status: Status = serde_json::from_str(&status.to_string()).expect("a status");
-            let reads = Conditions::of(&status, false).is_some();
+            let reads = Conditions::of(&status).is_some();
             assert_eq!(
                 (
                     reads,
@@ -388,33 +340,13 @@ mod tests {
 
     #[test]
     fn history_in_the_released_format_is_read_once_more() {
-        let stored = |version| {
-            let bytes = tracked(&[("t", "a INT")]).encode(version).expect("small");
-            History::decode(&bytes).map(Arc::new)
+        let due = |form| {
+            let stored = Arc::new(tracked(&[("t", "a INT")]).reloaded(form));
+            Schedule::default().next(0, STREAMING, Some(&stored))
         };
-        let (old, mut schedule) = (stored(Version::THIRD), Schedule::default());
-        let mixed = Some(Conditions {
-            generation: 0,
-            is_old_format: true,
-            stores_references: false,
-            stores_lineage: false,
-        });
-        assert!(schedule.next(0, mixed, old.as_ref()).is_some());
-        schedule.finished(0, Outcome::Stored(access(&[])));
-        assert_eq!(schedule.next(60_000, mixed, old.as_ref()), None);
-        let all = Read {
-            scope: Scope::All,
-            unless: None,
-        };
-        for old in [old, stored(Version::FOURTH)] {
-            assert_eq!(
-                schedule.next(60_000, STREAMING, old.as_ref()).as_ref(),
-                Some(&all)
-            );
+        for form in [1, 2, 4] {
+            assert_eq!(due(form).map(|read| read.scope), Some(Scope::All));
         }
-        assert_eq!(
-            schedule.next(60_000, STREAMING, stored(Version::FIFTH).as_ref()),
-            None
-        );
+        assert_eq!(due(6), None);
     }
 }

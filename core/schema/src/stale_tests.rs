@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use kingbus_base::version::Version;
 use kingbus_binlog::Flavor;
 use kingbus_binlog::scn::Scn;
 
@@ -42,10 +41,6 @@ fn cascades(history: &History, parent: &str, number: u64) -> String {
     texts.collect::<Vec<_>>().join(", ")
 }
 
-fn reloaded(history: &History, version: Version) -> History {
-    History::decode(&history.encode(version).expect("small")).expect("valid")
-}
-
 #[test]
 fn cascades_are_transitive_and_follow_renames() {
     let mut history = tracked(&FAMILY);
@@ -62,7 +57,7 @@ fn cascades_are_transitive_and_follow_renames() {
         "ALTER TABLE g ADD FOREIGN KEY (c) REFERENCES g (id) ON DELETE CASCADE",
     );
     ddl(&mut history, 16, "RENAME TABLE g TO h");
-    let history = reloaded(&history, Version::FIFTH);
+    let history = history.reloaded(4);
     assert_eq!(cascades(&history, "p", 11), FROM_PARENT);
     assert_eq!(cascades(&history, "p", 14), "");
     assert_eq!(cascades(&history, "q", 14), FROM_PARENT);
@@ -100,7 +95,7 @@ fn foreign_key_that_is_added_to_a_table_of_another_engine_counts_until_a_read() 
 
 #[test]
 fn older_history_lists_its_children_for_any_parent_until_they_are_read() {
-    let mut history = reloaded(&tracked(&FAMILY), Version::FOURTH);
+    let mut history = tracked(&FAMILY).reloaded(2);
     assert_eq!(cascades(&history, "other", 11), FROM_UNKNOWN);
     assert_eq!(history.unresolved_children(), [name("c"), name("g")].into());
     read(&mut history, 12, &FAMILY);
@@ -143,7 +138,7 @@ fn only_ddl_that_is_known_to_be_harmless_makes_nothing_stale() {
         ("k", "a ENUM('a') KEY, b SET('a')"),
         ("g", "hidden INT, a INT AS (hidden) STORED"),
     ]);
-    let before = reloaded(&before, Version::FIFTH);
+    let before = before.reloaded(4);
     for (text, expected) in [
         ("CREATE TABLE n (a INT)", ""),
         ("DROP TABLE IF EXISTS n", ""),

@@ -9,13 +9,14 @@
 //! | 5 | 5 | form 3 and its [`Additions`], without the references, and with only the defaults of keys |
 //! | 6 | 6 | form 4 and a list of [`Field`]s |
 //! | 7 | 6 | form 5 and that list |
+//!
+//! Only forms 6 and 7 are written.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 use std::sync::Arc;
 
 use kingbus_base::buffers::CHUNK_BYTES_MAX;
-use kingbus_base::version::Version;
 use serde::{Deserialize, Serialize};
 
 use super::column::{Attributes, Column, Family};
@@ -34,20 +35,12 @@ use super::{Name, Renames};
 const PLAIN_BYTES_MAX: usize = 32 << 20;
 
 impl History {
-    /// Encodes the history in the newest form that this cluster version allows and that fits in one
-    /// Raft log entry. Returns None if none fits.
-    pub fn encode(&self, version: Version) -> Option<Vec<u8>> {
-        if version < Version::FOURTH {
-            return pack(1, &HistoryV1::from(self));
-        }
-        if version < Version::FIFTH {
-            let mut certain = self.clone();
-            certain.reject_presumptions();
-            return pack(2, &certain).or_else(|| pack(3, &self.compact()));
-        }
+    /// Encodes the history in full, or compactly if that does not fit in one Raft log entry. Returns `None`
+    /// if neither fits.
+    pub fn encode(&self) -> Option<Vec<u8>> {
         let mut additions = Additions::of(self);
-        let fields = (version >= Version::SIXTH).then(|| Field::list(self));
-        pack_with(4, &(self, &additions), fields.as_deref()).or_else(|| {
+        let fields = Field::list(self);
+        pack(6, &(self, &additions, &fields)).or_else(|| {
             additions.references.clear();
             let known = self
                 .tables
@@ -55,7 +48,7 @@ impl History {
                 .flatten()
                 .filter_map(|(_, state)| state.known());
             additions.defaults = known.map(|known| known.stored_defaults(true)).collect();
-            pack_with(5, &(self.compact(), &additions), fields.as_deref())
+            pack(7, &(self.compact(), &additions, &fields))
         })
     }
 
@@ -207,14 +200,6 @@ impl Additions {
         history.renames = self.renames;
         history.lacks_foreign_keys = self.lacks_foreign_keys;
         history.lacks_defaults = self.lacks_defaults;
-    }
-}
-
-/// With `fields`, the form is the one of cluster version 6 that extends it.
-fn pack_with(form: u8, history: &impl Serialize, fields: Option<&[Field]>) -> Option<Vec<u8>> {
-    match fields {
-        Some(fields) => pack(form + 2, &(history, fields)),
-        None => pack(form, history),
     }
 }
 
@@ -373,6 +358,24 @@ impl From<StateV1> for State {
     }
 }
 
+#[cfg(test)]
+impl History {
+    /// Returns the history as it is read back from form 1, 2, 4 or 6.
+    pub(crate) fn reloaded(&self, form: u8) -> History {
+        let bytes = match form {
+            1 => pack(1, &HistoryV1::from(self)),
+            2 => {
+                let mut certain = self.clone();
+                certain.reject_presumptions();
+                pack(2, &certain)
+            }
+            4 => pack(4, &(self, Additions::of(self))),
+            _ => self.encode(),
+        };
+        History::decode(&bytes.expect("small")).expect("valid")
+    }
+}
+
 #[test]
 fn large_history_of_version_4_is_read_again_for_its_foreign_keys() {
     use crate::merge::tests::{name, read, tracked};
@@ -386,7 +389,7 @@ fn large_history_of_version_4_is_read_again_for_its_foreign_keys() {
     ];
     let decode = |bytes: Option<Vec<u8>>| History::decode(&bytes.expect("small")).expect("valid");
     let upgraded = decode(pack(3, &tracked(&tables).compact()));
-    let mut history = decode(upgraded.encode(Version::FIFTH));
+    let mut history = upgraded.reloaded(4);
     assert!(history.is_read() && history.lacks_foreign_keys());
     read(&mut history, 12, &tables);
     let history = decode(pack(5, &(history.compact(), Additions::of(&history))));

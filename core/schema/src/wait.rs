@@ -2,7 +2,6 @@
 
 use kingbus_api::states::SourceState;
 use kingbus_api::status::Status;
-use kingbus_base::version::Version;
 
 use super::SnapshotError;
 
@@ -44,7 +43,6 @@ impl ReadOutlook {
                 status.source.state,
                 SourceState::Unconfigured | SourceState::Paused
             )
-            || Version(status.cluster_version) < Version::FOURTH
         {
             return ReadOutlook::Impossible;
         }

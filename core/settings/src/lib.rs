@@ -21,7 +21,6 @@ use std::collections::BTreeMap;
 
 use kingbus_base::invalid::InvalidValue;
 use kingbus_base::sealed::Sealed;
-use kingbus_base::version::Version;
 use kingbus_log::state::catalog::Catalog;
 use kingbus_log::state::streams::Stream;
 use kingbus_protocol::auth::crypt::SALT_LEN;
@@ -49,7 +48,6 @@ pub trait Secrets {
 pub struct State<'a> {
     pub catalog: &'a Catalog,
     pub registration: Registration<'a>,
-    pub cluster_version: Version,
     pub secrets: &'a dyn Secrets,
 }
 

@@ -2,7 +2,6 @@
 
 use kingbus_base::sealed::Sealed;
 use kingbus_base::types::Index;
-use kingbus_base::version::Version;
 use kingbus_log::state::catalog::Catalog;
 use kingbus_log::state::cdc::{Sink, SinkDefinition};
 use kingbus_log::state::failover_state::FailoverChange;
@@ -60,7 +59,6 @@ impl Stream {
         State {
             catalog: &self.catalog,
             registration: Registration::Default,
-            cluster_version: Version::LAST,
             secrets: self,
         }
     }

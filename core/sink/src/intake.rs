@@ -7,7 +7,6 @@ use bytes::Bytes;
 use kingbus_api::sink_tables::{StaleReason, TableSet};
 use kingbus_api::stream_position::Progress;
 use kingbus_base::fingerprint::Fingerprint;
-use kingbus_base::version::Version;
 use kingbus_binlog::scn::Scn;
 use kingbus_cdc::event::{Change, ChangeKind, Defect, Event};
 use kingbus_log::state::delivery::{Delivery, DeliveryChange};
@@ -39,7 +38,6 @@ pub(crate) struct Intake {
     /// The stream's latest warning.
     warning: Option<String>,
     snapshot_delay: Option<String>,
-    last_mark: Option<(TableSet, StaleReason)>,
 }
 
 impl Intake {
@@ -59,7 +57,6 @@ impl Intake {
                 .map_or(0, |progress| progress.jobs.len()),
             warning: None,
             snapshot_delay: None,
-            last_mark: None,
         }
     }
 
@@ -76,18 +73,11 @@ impl Intake {
         self.boundary.is_some()
     }
 
-    /// Until marks can be stored, the latest one is a warning.
     pub(crate) fn warning(&self, stored: &Assignment) -> Option<String> {
-        match &self.last_mark {
-            Some((tables, reason)) if stored.cluster_version < Version::FIFTH => {
-                Some(format!("{tables} is stale because {}", reason.text()))
-            }
-            Some(_) | None => self
-                .snapshot_delay
-                .clone()
-                .or_else(|| self.reads.warning(&stored.delivery))
-                .or_else(|| self.warning.clone()),
-        }
+        self.snapshot_delay
+            .clone()
+            .or_else(|| self.reads.warning(&stored.delivery))
+            .or_else(|| self.warning.clone())
     }
 
     /// Fails if the stream has ended, or the sink must not pass this event.
@@ -367,7 +357,6 @@ impl Intake {
         if self.config.policy.on_stale.omits(&tables, reason) {
             return;
         }
-        self.last_mark = Some((tables.clone(), reason));
         let mark = DeliveryChange::Stale {
             tables,
             reason,

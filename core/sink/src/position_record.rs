@@ -24,7 +24,7 @@ const NONCE_BYTES: usize = 24;
 struct PositionRecord {
     commit: CommitId,
     position: String,
-    /// Whether `position` is encrypted with the mask key. That needs cluster version 6.
+    /// Whether `position` is encrypted with the mask key.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_encrypted: bool,
     /// Only those of this transaction. It does not start until all earlier ones are stored.

@@ -8,7 +8,6 @@ use kingbus_api::sink_tables::{StaleReason, TableSet};
 use kingbus_api::stream_position::{Job, Progress, StreamPosition};
 use kingbus_base::injected::{Bug, injected};
 use kingbus_base::invalid::InvalidValue;
-use kingbus_base::version::Version;
 use kingbus_log::state::cdc::{CdcChange, Checkpoint, SinkChange, SinkDefinition, SinkUpdate};
 use kingbus_log::state::delivery::{DeliveryChange, Fencing};
 use kingbus_log::state::stale_tables::Mark;
@@ -106,7 +105,7 @@ pub fn snapshot(
     if job.from.is_some() || job.to.is_some() || stored.delivery.was_narrowed {
         delivery.extend(mark_added(stored, added));
     }
-    if delivery.is_empty() || stored.cluster_version < Version::FIFTH {
+    if delivery.is_empty() {
         return CdcChange::RequestSnapshot(config.name.clone(), Some(job));
     }
     let update = SinkUpdate {
@@ -149,11 +148,6 @@ pub fn reset(stored: &Assignment, to: Checkpoint) -> SinkUpdate {
 
 /// Lets the sink pass the record or transaction that it is stuck at.
 pub fn skip(stored: &Assignment) -> Result<SinkUpdate, Refusal> {
-    if stored.cluster_version < Version::FIFTH {
-        let text = "This needs cluster version 5. Upgrade all nodes, or run `kingbus sinks reset \
-                    --after ID`.";
-        return Err(Refusal::new(ErrorCode::UpgradeRequired, text));
-    }
     let Some(obstacle) = stored.delivery.obstacle else {
         return Err(Refusal::rejected(
             "The sink is not stuck at a rejected or unreadable record. See `kingbus sinks show`.",
@@ -219,11 +213,6 @@ pub fn repair(
     let live = history.map_or_else(Vec::new, |history| {
         named_live_tables(stored, config, &selection, history)
     });
-    if !live.is_empty() && stored.cluster_version < Version::SIXTH {
-        let text = "Repairing a live table needs cluster version 6. Upgrade all nodes, or name only stale \
-                    tables.";
-        return Err(Refusal::new(ErrorCode::UpgradeRequired, text));
-    }
     if live.len() > LIVE_REPAIRS_MAX {
         return Err(Refusal::rejected(format!(
             "Name at most {LIVE_REPAIRS_MAX} live tables at a time."

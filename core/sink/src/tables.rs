@@ -3,16 +3,12 @@
 use std::collections::BTreeSet;
 
 use kingbus_api::sink_tables::{SinkTable, TableSet, TableState};
-use kingbus_base::version::Version;
 use kingbus_schema::{Name, Selection};
 
 use crate::worker::Assignment;
 
 /// Returns the state of these tables at the stored position, and of all stale ones.
 pub fn list(stored: &Assignment, names: impl IntoIterator<Item = Name>) -> Vec<SinkTable> {
-    if stored.cluster_version < Version::FIFTH {
-        return Vec::new();
-    }
     let stale = &stored.delivery.stale;
     let jobs = stored.job_tables();
     let cursor = stored

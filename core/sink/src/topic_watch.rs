@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use kingbus_api::sink_tables::{StaleReason, TableSet};
 use kingbus_base::fingerprint::Fingerprint;
-use kingbus_base::version::Version;
 use kingbus_log::state::delivery::{DeliveryChange, TOPICS_MAX};
 use kingbus_schema::Name;
 
@@ -51,7 +50,7 @@ impl TopicWatch {
             .map(|topic| Fingerprint::of(&(topic.id, topic.partitions)) as u32);
         let known = self.0.get(&name).copied();
         let is_full = known.is_none() && self.0.len() >= TOPICS_MAX;
-        if known == identity || is_full || stored.cluster_version < Version::SIXTH {
+        if known == identity || is_full {
             return Vec::new();
         }
         match identity {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use kingbus_api::sink_settings::{Destination, Kind, SETTINGS, Secrecy, Setting, SinkSettings};
 use kingbus_sink::comparison::{Purpose, Request};
-use kingbus_sink::{Config, Record, RecordKind, merge, required_version, without_secrets};
+use kingbus_sink::{Config, Record, RecordKind, merge, without_secrets};
 use serde_json::{Value, json};
 
 use crate::comparison::{Topic, as_reads};
@@ -110,11 +110,6 @@ fn check(base: &Value, pair: &Value) -> bool {
     }
     let shown = json!(without_secrets(&stored, "h")).to_string();
     assert!(!shown.contains(SECRET), "{pair}: {shown}");
-    assert!(
-        stored
-            .given()
-            .all(|setting| setting.version <= required_version(&stored))
-    );
     assert_can_be_unset(&stored, base);
     assert_records_are_sound(&joined(base, pair));
     true

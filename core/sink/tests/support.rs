@@ -8,7 +8,6 @@ use kingbus_api::sink_tables::TopicDifferences;
 use kingbus_api::stream_position::{Progress, StreamPosition};
 use kingbus_base::sealed::Sealed;
 use kingbus_base::types::{Index, NodeId};
-use kingbus_base::version::Version;
 use kingbus_binlog::scn::Scn;
 use kingbus_cdc::event::{Change, ChangeKind, Event};
 use kingbus_log::state::catalog::Catalog;
@@ -22,7 +21,6 @@ pub(crate) struct Log {
     catalog: Catalog,
     pub entries: u64,
     pub config: Arc<Config>,
-    pub version: Version,
 }
 
 pub(crate) struct Node {
@@ -52,7 +50,6 @@ impl Log {
             catalog: Catalog::default(),
             entries: 0,
             config: Arc::new(config),
-            version: Version::LAST,
         };
         let definition = SinkDefinition {
             destination: String::new(),
@@ -71,7 +68,7 @@ impl Log {
     }
 
     pub(crate) fn stored(&self) -> Box<Assignment> {
-        Assignment::of(&self.catalog, "s", self.version).expect("it exists")
+        Assignment::of(&self.catalog, "s").expect("it exists")
     }
 
     pub(crate) fn propose(&mut self, proposal: Proposal) -> Input {
@@ -80,7 +77,6 @@ impl Log {
     }
 
     pub(crate) fn apply(&mut self, change: CdcChange) -> Result<(), Refusal> {
-        assert!(change.version() <= self.version);
         self.entries += 1;
         self.catalog.change_cdc(&change, Index(self.entries));
         match self.catalog.cdc.rejection {

@@ -3,7 +3,6 @@
 use kingbus_api::refusal::Refusal;
 use kingbus_api::sink_tables::{StaleReason, TableSet, TopicDifferences};
 use kingbus_api::stream_position::{Job, Progress, StreamPosition};
-use kingbus_base::version::Version;
 use kingbus_binlog::scn::Scn;
 use kingbus_cdc::event::{Change, ChangeKind, Defect, Event};
 use kingbus_cdc::snapshot::Milestone;
@@ -191,9 +190,6 @@ fn repair_reads_every_live_table_that_is_named_without_wildcards() {
     for tables in ["d.b*", "d.typo", "d.out", "d.b,!d.b"] {
         assert!(repair(&node, tables).is_err(), "{tables}");
     }
-    node.log.version = Version::FIFTH;
-    assert!(repair(&node, "d.a,d.b").is_err());
-    node.log.version = Version::SIXTH;
 
     let all = repair(&node, "d.a,d.b,d.c");
     update(&mut node, all);
@@ -270,18 +266,13 @@ fn marker_creates_a_topic_that_accepts_its_tables_rows() {
 }
 
 #[test]
-fn sink_only_warns_until_the_cluster_is_upgraded_and_its_sequence_keeps_growing() {
+fn sequence_keeps_growing_after_a_restart() {
     let mut node = webhook();
-    node.log.version = Version::FOURTH;
     node.feed(statement(1));
-    let (report, _) = node.worker.report().expect("it runs");
-    assert!(report.warning.expect("a warning").contains("stale"));
-    assert_eq!(node.log.stored().sequence(), 2);
-    node.log.version = Version::FIFTH;
-    node.feed(statement(2));
     assert_eq!(stale(&node), ["*.* statement"]);
+    let before = node.log.stored().sequence();
     node.feed(vec![Event::Failed(Refusal::unavailable("a restart"))]);
-    assert_eq!(node.log.stored().sequence(), 1_800_000_000_000_000);
+    assert!(node.log.stored().sequence() > before);
 }
 
 #[test]

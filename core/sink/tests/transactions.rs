@@ -3,7 +3,6 @@
 use kingbus_api::sink_tables::{StaleReason, TableSet};
 use kingbus_api::stream_position::{Cursor, Job, Progress};
 use kingbus_base::types::NodeId;
-use kingbus_base::version::Version;
 use kingbus_binlog::scn::Scn;
 use kingbus_cdc::event::{Change, ChangeKind, Event};
 use kingbus_cdc::snapshot::Milestone;
@@ -199,17 +198,6 @@ fn sink_runs_unfenced_while_it_is_denied_but_not_during_an_outage() {
     node.feed(transaction(3, &["a"]));
     assert_eq!(node.delivered.len(), 2);
     assert_eq!(node.log.stored().delivery.fencing, Fencing::Active);
-}
-
-#[test]
-fn transactions_start_with_cluster_version_5() {
-    let mut node = Node::new(json!({ "kafka": "broker" }));
-    node.log.version = Version::FOURTH;
-    node.feed(transaction(1, &["a"]));
-    node.log.version = Version::FIFTH;
-    node.feed(transaction(2, &["a"]));
-    assert_eq!(node.delivered.len(), 2);
-    assert_eq!(node.transactions, ["2/1"]);
 }
 
 #[test]

@@ -6,7 +6,6 @@ use kingbus_node::io::{DiskInput, Input};
 
 use super::env::Env;
 use super::machine::{Channel, Machine};
-use super::node::{node_id, node_index};
 use super::probe::cell;
 use super::shell::clock::advance_clock;
 use super::shell::corruption::restart_corrupt;
@@ -14,7 +13,7 @@ use super::shell::disk::{begin_sync, unstick};
 use super::watch::report_free_space;
 use crate::engine::shell;
 use crate::engine::shell::process;
-use crate::oracles::{Verdict, may_run};
+use crate::oracles::Verdict;
 use crate::rng::Rng;
 use crate::schedule::{Fault, Hardware, Misbehavior, Moment, Target, What};
 
@@ -277,18 +276,9 @@ fn jump(env: &mut Env<'_>, node: usize, by_ms: u64) -> Verdict {
 }
 
 fn replace_binary(env: &mut Env<'_>, node: usize, version: Version, fault: &Fault) -> Verdict {
-    let others = env
-        .oracles
-        .members
-        .last()
-        .voters()
-        .filter(|id| *id != node_id(node));
     let old = env.nodes[node].supported_version;
-    if !may_run(
-        version,
-        old,
-        others.map(|id| env.nodes[node_index(id)].supported_version),
-    ) {
+    let may_roll_back = env.oracles.history.version() == version && !env.stream.may_be_finalized;
+    if version <= old && !may_roll_back {
         return Ok(());
     }
     env.probes.hit_if(version > old, "program_exchanged");

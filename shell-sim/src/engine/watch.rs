@@ -3,6 +3,7 @@
 use kingbus_api::states::{DiskState, NodeRole};
 use kingbus_api::status::Status;
 use kingbus_base::types::StreamId;
+use kingbus_base::version::Version;
 use kingbus_node::io::{AdminInput, DiskInput, Input};
 
 use super::env::Env;
@@ -73,7 +74,8 @@ pub(super) fn status_polled(env: &mut Env<'_>, node: usize, status: &Status) -> 
     if status.executed.count() > member.reported.executed.count() {
         env.timeline.advanced_us = env.now_us;
     }
-    let is_raised = status.cluster_version > member.reported.cluster_version.max(1);
+    let is_raised = member.reported.cluster_version == Version::MINIMUM.0
+        && status.cluster_version == Version::LAST.0;
     member.reported = Reported {
         executed: status.executed.clone(),
         applied: status.applied,

@@ -70,6 +70,8 @@ pub struct StreamFacts {
     pub is_deleted: bool,
     /// Whether the operator has membership changes to make.
     pub is_changing_members: bool,
+    /// Whether the operator has asked to finalize the upgrade, after which no node is rolled back.
+    pub may_be_finalized: bool,
     pub(super) is_poll_due: bool,
     pub(super) last_token: u64,
     pub(super) inputs: u64,

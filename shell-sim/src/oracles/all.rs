@@ -153,6 +153,11 @@ impl Oracles {
         self.committed.last = self.last_written(node);
     }
 
+    /// Records what a cluster had committed before the run began.
+    pub fn was_committed(&mut self, index: Index) {
+        self.committed.last = index.0;
+    }
+
     /// Returns the index of the last entry that a node has written.
     pub fn last_written(&self, node: usize) -> u64 {
         self.logs.of(node).written.terms.len() as u64

@@ -134,6 +134,11 @@ impl Configurations {
         !self.changes.is_empty()
     }
 
+    /// Whether the log has a membership entry up to this index.
+    pub fn has_begun_at(&self, applied: u64) -> bool {
+        self.changes.range(..=applied).next().is_some()
+    }
+
     /// Returns the members after the latest change that any node has applied.
     pub fn last(&self) -> &Members {
         let last = self.changes.values().next_back();

@@ -80,11 +80,12 @@ pub use self::raft::election_safety::ElectionSafety;
 pub use self::raft::frames_read_back::frames_read_back;
 pub use self::raft::learners_are_paced::Paced;
 pub use self::raft::no_node_gets_unsupported_data::{
-    cannot_read, may_run, nobody_is_sent_what_it_cannot_read,
+    cannot_read, nobody_is_sent_what_it_cannot_read,
 };
 pub use self::raft::one_vote_per_term::OneVoteATerm;
 pub use self::raft::only_an_empty_node_is_renumbered::only_an_empty_node_is_renumbered;
 pub use self::raft::state_machine_safety::StateMachineSafety;
+pub use self::raft::upgrades_wait_for_the_operator::{check_finalized, check_may_act, check_rise};
 pub use self::readers::a_consumer_gets_every_row::ConsumerProgress;
 pub use self::readers::a_copy_is_right_or_stale::CopyCheck;
 pub use self::readers::a_dump_ends_once::a_dump_ends_once;

@@ -197,8 +197,8 @@ pub enum What {
         target: Target,
         by_ms: u64,
     },
-    /// A node is restarted with a binary that supports versions up to `version`. It is downgraded
-    /// only while another node still runs the older binary.
+    /// A node is restarted with a binary that supports versions up to `version`. It is rolled
+    /// back only while the upgrade has not been finalized.
     Program {
         target: Target,
         version: u64,

@@ -65,6 +65,8 @@ impl Schedule {
                 ..NodeOptions::default()
             },
             supported_version: Version::LAST,
+            is_named_stream: false,
+            upgraded_unix_s: None,
         }
     }
 }

@@ -222,7 +222,7 @@ impl Settings {
     /// Returns the highest version supported by the binary that node `number` starts with.
     pub fn initial_version(&self, number: u64) -> Version {
         match number <= self.older {
-            true => Version::FIRST,
+            true => Version::MINIMUM,
             false => Version::LAST,
         }
     }

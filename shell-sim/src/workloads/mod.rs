@@ -17,6 +17,7 @@ pub(crate) mod retention;
 pub(crate) mod sinks;
 mod source;
 pub(crate) mod streams;
+pub(crate) mod upgrade;
 
 use kingbus_base::types::StreamId;
 
@@ -42,6 +43,7 @@ pub const ALL: &[Registration] = &[
     disk_restore::WORKLOAD,
     sinks::WORKLOAD,
     pass_through::WORKLOAD,
+    upgrade::WORKLOAD,
 ];
 
 /// What a workload adds to the simulator. The settings and faults that several workloads share are in

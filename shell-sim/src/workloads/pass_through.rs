@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use kingbus_api::status::Status;
-use kingbus_base::version::Version;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_node::io::{AdminEffect, AdminInput};
 use kingbus_server::{Action, CatchUp, CatchUpStep, Holds, ServerProgress, Wait};
@@ -163,9 +162,8 @@ impl PassThrough {
         if session.script.is_empty() {
             session.script = *self.rng.pick(&SCRIPTS);
         }
-        // The manual names these two limits.
-        let is_local = status.cluster_version < Version::FIFTH.0 || env.settings.serves_alone > 0;
-        let served = if is_local {
+        // The manual names this limit.
+        let served = if env.settings.serves_alone > 0 {
             status.executed.clone()
         } else {
             env.oracles.history.executed().clone()

@@ -267,7 +267,7 @@ impl Repair {
         let (term, learners) = &maintenance.learners;
         let promoted =
             those(MemberRole::Voter).find(|voter| *term == status.term && learners.contains(voter));
-        if status.cluster_version > 1 && status.applied == status.last {
+        if status.applied == status.last {
             maintenance.learners = (status.term, those(MemberRole::Learner).collect());
         }
         if let Some((_, tick)) = env.nodes[node]
@@ -311,9 +311,7 @@ fn fill(env: &Env<'_>, node: usize, name: &str) -> usize {
 
 fn can_be_repaired(env: &Env<'_>, node: usize, status: &Status) -> bool {
     let answers = |other: usize| env.is_awake(other) && !env.is_cut(other, node);
-    let helps = |other: &usize| {
-        *other == node || status.cluster_version > 1 && env.takes_part(*other) && answers(*other)
-    };
+    let helps = |other: &usize| *other == node || env.takes_part(*other) && answers(*other);
     let mut entries = status
         .disk
         .corruption

@@ -380,6 +380,11 @@ fn v1_routes() -> Vec<Route> {
             "Sets the expected number of voters",
         ),
         declared(
+            endpoints::FINALIZE_UPGRADE,
+            members::finalize_upgrade,
+            "Raises the cluster version once all nodes are upgraded. No node can be rolled back afterwards",
+        ),
+        declared(
             endpoints::CHECK_MEMBERS,
             members::check,
             "Fails if a stream would prevent this membership change. Changes nothing",

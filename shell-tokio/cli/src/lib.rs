@@ -145,7 +145,7 @@ enum Command {
     Leader(Resource<LeaderCommand>),
     /// Manage the accounts of the MySQL port
     Users(Resource<UsersCommand>),
-    /// Prepare a rolling upgrade
+    /// Prepare or finalize an upgrade
     Upgrade {
         #[command(subcommand)]
         command: UpgradeCommand,

@@ -150,7 +150,7 @@ fn corrupt_status(node: u64, corruption: &Corruption, text: &str) -> Status {
         replicas: Vec::new(),
         disconnected_replicas: Vec::new(),
         consumers: Vec::new(),
-        cluster_version: Version::FIRST.0,
+        cluster_version: Version::default().0,
         supported_version: Version::LAST.0,
         disk: DiskStatus {
             state: DiskState::Corrupt,

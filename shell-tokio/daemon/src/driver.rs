@@ -232,7 +232,6 @@ impl Driver {
                 self.outlets.serving.set(serving);
             }
             Effect::Members(members) => self.outlets.peers.set_members(&members),
-            Effect::ClusterVersion(version) => self.outlets.peers.set_cluster_version(version),
             Effect::Accounts(all) => self.outlets.accounts.set(all),
             Effect::Event(event) => {
                 event_log::write(&event);

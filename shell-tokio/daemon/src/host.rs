@@ -292,6 +292,7 @@ impl HostDriver {
                 let tasks = node.tasks.clone();
                 tasks.spawn(async move { node.change_registry(change).await });
             }
+            Action::AdoptVersion(id, version) => self.tell(id, AdminInput::AdoptVersion(version)),
             Action::Place(id, placement, source) => {
                 self.tell(id, AdminInput::Place(placement, source))
             }

@@ -340,6 +340,8 @@ pub fn node_config(config: &Config, identity: &Identity) -> kingbus_node::Config
         limits: config.limits,
         options: config.options,
         supported_version: Version::LAST,
+        is_named_stream: config.stream.is_some(),
+        upgraded_unix_s: None,
     }
 }
 

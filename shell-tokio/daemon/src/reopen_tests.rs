@@ -84,6 +84,8 @@ fn run(data: &Path, sources: &[&str]) -> Box<Status> {
         limits: Default::default(),
         options: Default::default(),
         supported_version: Version::LAST,
+        is_named_stream: false,
+        upgraded_unix_s: None,
     };
     let (stop, stopped) = oneshot::channel();
     let driver = Driver::new(
@@ -185,13 +187,8 @@ fn torn_last_record_is_cut() {
     let last = segments(data.path()).pop().expect("a segment");
     let file = File::options().write(true).open(&last).expect("opened");
     // Append half a record, as a crash leaves of an unsynced write.
-    let end = {
-        let bytes = std::fs::read(&last).expect("read");
-        bytes.len() - bytes.iter().rev().take_while(|byte| **byte == 0).count()
-    };
-    let torn = vec![0xab; 40];
-    let at = (end as u64).next_multiple_of(8);
-    file.write_all_at(&torn, at).expect("written");
+    let end = open(data.path(), CLUSTER).expect("opened").recovered.end;
+    file.write_all_at(&[0xab; 40], end.offset).expect("written");
     let after = run(data.path(), &["127.0.0.4"]);
     assert_eq!(after.source.host.as_deref(), Some("127.0.0.4"));
     let again = run(data.path(), &[]);

@@ -1,11 +1,13 @@
 //! Starts and stops one stream: its Raft node, and the tasks that work for it.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use kingbus_api::alert::Severity;
 use kingbus_api::timeline::{EventKind, NewEvent};
 use kingbus_archive_storage::serve_repair_copies;
+use kingbus_base::version::Version;
 use kingbus_cdc_runtime::changes::Streams;
 use kingbus_cdc_runtime::{row_index, sinks};
 use kingbus_host::Share;
@@ -120,7 +122,11 @@ impl NewStream {
         let Opened { storage, recovered } = opened;
         let (disk, reader) = self.start_disk(&process.resources, storage);
         let config = self.config.clone();
-        let (member, node_config) = (config.node(), node_config(&config, &self.identity));
+        let member = config.node();
+        let mut node_config = node_config(&config, &self.identity);
+        if config.stream.is_none() && recovered.applied.cluster_version < Version::LAST {
+            node_config.upgraded_unix_s = first_started_unix_s(&config.data);
+        }
         let tasks = self.ports.mysql.tasks().clone();
         let cancel_tasks = tasks.cancel_on_drop();
         let node = Arc::new(NodeHandle::new(self.inbox.clone()).on_host(
@@ -369,4 +375,18 @@ async fn apply_config_changes(mut changes: watch::Receiver<Arc<Config>>, node: A
         let config = changes.borrow_and_update().clone();
         node.configured(config.limits, config.options).await;
     }
+}
+
+/// Returns when this node first started with a binary of this cluster version. The Raft log cannot
+/// record that while a rollback is possible.
+fn first_started_unix_s(data: &Path) -> Option<u64> {
+    let file = StateFile(data.join(format!("version-{}", Version::LAST)));
+    let stored = file.read().ok().flatten();
+    stored
+        .and_then(|text| text.trim().parse().ok())
+        .or_else(|| {
+            let now_s = os::unix_time();
+            // A full disk must not keep the node from starting.
+            file.keep(&format!("{now_s}\n")).ok().map(|()| now_s)
+        })
 }

@@ -37,7 +37,7 @@ use self::connection::Connection;
 pub use self::failover::visit::inspect;
 use self::failover::{ConfigHandle, Tasks};
 use self::queries::fetch_facts;
-pub use self::queries::{test_connection, test_settings};
+pub use self::queries::test_connection;
 use self::spares::Spares;
 use self::stream::SourceStream;
 

@@ -192,7 +192,7 @@ pub async fn test_connection(
 
 /// Like [`test_connection`], but ends before a node that has forwarded the request gives up, and
 /// refuses another stream's source.
-pub async fn test_settings(
+pub(crate) async fn test_settings(
     node: &NodeHandle,
     server: &SourceDefinition,
     keys: &Keys,

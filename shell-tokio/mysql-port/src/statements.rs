@@ -11,7 +11,6 @@ use kingbus_base::types::Coordinate;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_node::io::ListedFile;
 use kingbus_platform::config::new_source;
-use kingbus_protocol::accounts::AccountOperation;
 use kingbus_server::{
     EventRows, Events, FileSize, NewSource, NodeReply, NodeRequest, USER_LIMIT_REACHED,
 };
@@ -117,20 +116,10 @@ impl Port {
                     .map_err(|refusal| (0, refusal.text))
             }
             NodeRequest::Accounts => Ok(NodeReply::Accounts(self.account().stored().all())),
-            NodeRequest::ChangeAccount(mut change) => {
+            NodeRequest::ChangeAccount(change) => {
                 let (statement, name) = (change.what.statement(), &change.name);
                 info!("request by {user} to change an account: {statement} {name}");
-                let mut changed = requests.change_account(change.clone()).await;
-                // Older versions accept SELECT, also as a part of ALL, and ignore it.
-                if changed
-                    .as_ref()
-                    .is_err_and(|refusal| refusal.code == ErrorCode::UpgradeRequired)
-                    && let AccountOperation::Grant(privileges)
-                    | AccountOperation::Revoke(privileges) = &mut change.what
-                {
-                    privileges.query = false;
-                    changed = requests.change_account(change).await;
-                }
+                let changed = requests.change_account(change).await;
                 done(changed.map_err(|refusal| (CANNOT_USER, refusal.text)))
             }
             NodeRequest::SetSource(new) => {

@@ -147,7 +147,7 @@ pub(crate) fn threads(arguments: &Arguments, figures: &mut Results) {
 
 fn add_streams(cluster: &Cluster, count: usize) -> Vec<Arc<ScriptedSource>> {
     wait::until("the cluster version has streams", || {
-        (cluster.nodes[0].cluster_version()? >= Version::FOURTH.0.into()).then_some(())
+        (cluster.nodes[0].cluster_version()? >= Version::MINIMUM.0.into()).then_some(())
     });
     let add = |n| cluster.nodes[0].add_scripted(&format!("s{n}"), json!({}));
     let sources: Vec<_> = (0..count).map(add).collect();

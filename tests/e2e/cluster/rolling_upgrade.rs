@@ -1,135 +1,207 @@
-//! Tests rolling upgrades under load from the released binaries. `ci/upgrade` builds those and runs
-//! these tests.
+//! Tests rolling upgrades and a rollback under semi-sync load. `ci/upgrade` builds the released binaries
+//! and runs these tests.
 
-use std::process::Command;
+use std::path::Path;
 use std::time::Duration;
 
+use kingbus_base::version::Version;
 use kingbus_harness::check::{assert_same_data, assert_same_events, follow, wait_same_executed};
 use kingbus_harness::kingbus::{Cluster, Node};
 use kingbus_harness::load::{self, Load};
-use kingbus_harness::mysqld::Server;
+use kingbus_harness::mysqld::{SEMI_SYNC, Server};
 use kingbus_harness::scratch::Scratch;
 use kingbus_harness::topology::Topology;
 use kingbus_harness::{binaries, wait};
 
+const RELEASE_1_1: &str = "f333d727";
+const RELEASE_1_2: &str = "d56d6102";
+
 #[test]
-fn from_db0419e() {
-    upgrade_under_load("db0419e", 1);
+fn from_1_2_and_back_and_forward_again() {
+    let (old, new) = (binaries::released(RELEASE_1_2), binaries::kingbus());
+    let (mut stage, load) = start_under_load(&old);
+    let text = with_cli(&mut stage.cluster.nodes[0], &new, |node| {
+        node.eventually(&["upgrade", "check"])
+    });
+    assert!(
+        text.contains("can join") && text.contains("can roll back"),
+        "{text}"
+    );
+
+    for (nth, at) in leader_last(&stage.cluster).into_iter().enumerate() {
+        replace_binary(&mut stage, &load, at, &new);
+        if nth < 2 {
+            let node = &stage.cluster.nodes[at];
+            wait::until("finalizing is refused", || {
+                let (text, done) = node.command(&["upgrade", "finalize", "--yes"], None);
+                assert!(!done, "{text}");
+                text.contains("older version").then_some(())
+            });
+        }
+    }
+    assert_version(&stage.cluster, Version::MINIMUM);
+    let settings = store_one_of_everything(&stage);
+
+    for at in leader_last(&stage.cluster) {
+        replace_binary(&mut stage, &load, at, &old);
+    }
+    // Without its index, a node replays all that the new binary wrote.
+    let node = &mut stage.cluster.nodes[0];
+    node.stop();
+    std::fs::remove_dir_all(node.data().join("index")).expect("removed");
+    node.start();
+    stage.cluster.wait_serving();
+    for node in &stage.cluster.nodes {
+        wait_second_stream(node, Version::MINIMUM);
+        assert_eq!(node.eventually(&["settings", "export"]), settings);
+        node.eventually(&["archive", "verify", "--config", &config(node)]);
+    }
+
+    for at in leader_last(&stage.cluster) {
+        replace_binary(&mut stage, &load, at, &new);
+    }
+    // The previous release's CLI still works.
+    with_cli(&mut stage.cluster.nodes[0], &old, |node| {
+        node.eventually(&["status"]);
+        node.eventually(&["leader", "transfer"]);
+    });
+    assert_version(&stage.cluster, Version::MINIMUM);
+    stage.cluster.nodes[0].eventually(&["upgrade", "finalize", "--yes"]);
+    assert_version(&stage.cluster, Version::LAST);
+    wait_second_stream(&stage.cluster.nodes[0], Version::LAST);
+    load.wait_progress();
+    assert_nothing_is_lost(&stage, load);
 }
 
 #[test]
-fn from_db0419e_the_cli_falls_back_to_plaintext_with_a_warning() {
-    let scratch = Scratch::new("old-admin-port");
-    let mut cluster = Cluster::prepare(&scratch, 1, false);
-    cluster.nodes[0].program = binaries::released("db0419e");
-    cluster.start_all();
-    cluster.leader();
-    // A loopback address written so that the CLI treats it as remote.
-    let at = format!("127.1:{}", cluster.nodes[0].admin());
-    let mut status = Command::new(binaries::kingbus());
-    status
-        .args(["status", "--admin", &at])
-        .env_clear()
-        .current_dir(scratch.path());
-    let output = status.output().expect("kingbus runs");
-    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+fn from_1_1_is_refused_and_loses_nothing_if_it_is_done_anyway() {
+    let new = binaries::kingbus();
+    let (mut stage, load) = start_under_load(&binaries::released(RELEASE_1_1));
+    let (text, done) = with_cli(&mut stage.cluster.nodes[0], &new, |node| {
+        node.command(&["upgrade", "check"], None)
+    });
     assert!(
-        output.status.success() && text.contains("does not support TLS"),
+        !done && text.contains("Upgrade all nodes to 1.2 first"),
         "{text}"
+    );
+
+    for (nth, at) in leader_last(&stage.cluster).into_iter().enumerate() {
+        let node = &mut stage.cluster.nodes[at];
+        node.stop();
+        node.program.clone_from(&new);
+        node.start();
+        if nth == 0 {
+            node.wait_output(&["status"], "runs a version before 1.2");
+            assert!(!node.serves());
+        } else {
+            node.wait_ready();
+        }
+        load.wait_progress();
+    }
+    stage.cluster.wait_serving();
+    assert_version(&stage.cluster, Version::MINIMUM);
+    assert_nothing_is_lost(&stage, load);
+}
+
+fn start_under_load(program: &Path) -> (Topology, Load) {
+    let scratch = Scratch::new("upgrade");
+    let archive = scratch.path().join("archive");
+    std::fs::create_dir(&archive).expect("created");
+    let mut cluster = Cluster::prepare(&scratch, 3, false);
+    for node in &mut cluster.nodes {
+        node.program = program.to_owned();
+        node.archive(&format!("url = \"{}\"\n", archive.display()));
+    }
+    cluster.start_all();
+    let source = Server::start(&scratch, "source", &[SEMI_SYNC]);
+    let port = source.port();
+    let stage = Topology::with(scratch, cluster, source, port);
+    stage.source.semi_sync_on();
+    load::prepare(&stage.source);
+    let load = Load::start(&stage.source, 1, 2, Duration::from_millis(2));
+    (stage, load)
+}
+
+fn leader_last(cluster: &Cluster) -> Vec<usize> {
+    let leader = cluster.leader();
+    (0..3).filter(|at| *at != leader).chain([leader]).collect()
+}
+
+fn replace_binary(stage: &mut Topology, load: &Load, at: usize, program: &Path) {
+    let node = &mut stage.cluster.nodes[at];
+    node.stop();
+    node.program = program.to_owned();
+    node.start();
+    stage.cluster.wait_serving();
+    stage.cluster.wait_source("streaming");
+    load.wait_progress();
+}
+
+/// Runs commands of another binary against a running node.
+fn with_cli<T>(node: &mut Node, program: &Path, run: impl FnOnce(&Node) -> T) -> T {
+    let own = std::mem::replace(&mut node.program, program.to_owned());
+    let result = run(node);
+    node.program = own;
+    result
+}
+
+/// Makes the cluster write and archive each kind of data, and returns its settings.
+fn store_one_of_everything(stage: &Topology) -> String {
+    let node = &stage.cluster.nodes[0];
+    node.eventually(&["streams", "add", "second"]);
+    node.eventually(&["retention", "set", "--size", "100GB"]);
+    stage.source.run(&["GRANT REFERENCES ON *.* TO 'repl'@'%'"]);
+    node.eventually(&["schema", "snapshot"]);
+    stage.source.run(&["FLUSH BINARY LOGS"]);
+    let file = stage.source.newest_binlog();
+    node.wait_output(
+        &["archive", "list", "--config", &config(node)],
+        "binlog.000001",
+    );
+    stage.cluster.purge(&file);
+    node.eventually(&[
+        "sinks",
+        "add",
+        "search",
+        "--url",
+        "http://127.0.0.1:9",
+        "--tables",
+        "none.none",
+    ]);
+    node.eventually(&["sinks", "pause", "search"]);
+    wait_second_stream(node, Version::MINIMUM);
+    node.eventually(&["settings", "export"])
+}
+
+fn wait_second_stream(node: &Node, version: Version) {
+    wait::until(
+        &format!("the second stream is at version {version}"),
+        || {
+            let status = node.request("GET", "/v1/streams/second/status", "")?;
+            (status.json()["speaks"] == version.0).then_some(())
+        },
     );
 }
 
-#[test]
-fn from_296c620() {
-    upgrade_under_load("296c620", 2);
+fn config(node: &Node) -> String {
+    node.config().display().to_string()
 }
 
-#[test]
-fn from_03723650() {
-    upgrade_under_load("03723650", 3);
-}
-
-#[test]
-fn from_254a4b1d() {
-    upgrade_under_load("254a4b1d", 4);
-}
-
-#[test]
-fn from_f804291e() {
-    upgrade_under_load("f804291e", 4);
-}
-
-#[test]
-fn from_4e67da23() {
-    upgrade_under_load("4e67da23", 5);
-}
-
-#[test]
-fn from_f333d727() {
-    upgrade_under_load("f333d727", 5);
-}
-
-#[test]
-fn from_00668104() {
-    upgrade_under_load("00668104", 6);
-}
-
-/// Upgrades a cluster from the release of this commit, whose highest cluster version is `version`.
-fn upgrade_under_load(commit: &str, version: u64) {
-    let old = binaries::released(commit);
-    let scratch = Scratch::new("upgrade");
-    let mut cluster = Cluster::prepare(&scratch, 3, false);
-    for node in &mut cluster.nodes {
-        node.program.clone_from(&old);
-    }
-    cluster.start_all();
-    let source = Server::start(&scratch, "source", &[]);
-    let port = source.port();
-    let mut stage = Topology::with(scratch, cluster, source, port);
-    load::prepare(&stage.source);
-    let load = Load::start(&stage.source, 1, 2, Duration::from_millis(2));
-
-    // The leader is upgraded last, and the second node is rolled back once.
-    let leader = stage.cluster.leader();
-    let others: Vec<usize> = (0..3).filter(|&at| at != leader).collect();
-    let new = binaries::kingbus();
-    let steps = [
-        (others[0], &new),
-        (others[1], &new),
-        (others[1], &old),
-        (others[1], &new),
-        (leader, &new),
-    ];
-    for (number, (at, program)) in steps.into_iter().enumerate() {
-        let node = &mut stage.cluster.nodes[at];
-        node.program.clone_from(program);
-        if *program == new {
-            // A node that has just restarted has no health reports of the others yet.
-            let text = node.eventually(&["upgrade", "check"]);
-            assert!(
-                text.contains("can join") && text.contains("can roll back"),
-                "{text}"
-            );
-        }
-        node.stop();
-        node.start();
-        stage.cluster.wait_serving();
-        stage.cluster.wait_source("streaming");
-        let committed = load.committed();
-        wait::until("commits continue", || {
-            (load.committed() > committed).then_some(())
+fn assert_version(cluster: &Cluster, version: Version) {
+    for node in &cluster.nodes {
+        let reached = wait::until("the node has caught up", || {
+            node.cluster_version()
+                .filter(|own| *own >= version.0.into())
         });
-        if number < 4 {
-            let upgraded = &stage.cluster.nodes[others[0]];
-            assert_eq!(
-                upgraded.cluster_version(),
-                Some(version),
-                "after step {number}"
-            );
-        }
+        assert_eq!(reached, u64::from(version.0));
     }
-    stage.cluster.nodes.iter().for_each(Node::wait_ready);
+}
+
+fn assert_nothing_is_lost(stage: &Topology, load: Load) {
     let rows = load.stop();
+    let unacknowledged = "SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync_source_no_tx'";
+    let status = stage.source.row::<(String, u64)>(unacknowledged);
+    assert_eq!(status.map(|(_, count)| count), Some(0));
     wait_same_executed(&stage.source, &stage.replica);
     assert_eq!(load::rows(&stage.replica), rows);
     assert_same_data(&stage.source, &stage.replica);

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use kingbus_base::version::Version;
 use kingbus_harness::kingbus::{Cluster, Node, SECRET, SERVER_UUID};
 use kingbus_harness::scratch::Scratch;
 use kingbus_harness::{binlog, tree, wait};
@@ -12,6 +13,9 @@ use serde_json::{Map, Value, json};
 
 /// The request whose responses are in the corpus.
 const CHANGES: &str = "/v1/changes?tables=g.t&after=earliest&until=latest";
+
+const IDENTITY_1_2: (&str, u32) = ("981de85d-3c5c-87bd-bab1-9a0778f6d166", 1_711_766_039);
+const SECRET_1_2: &str = "secret of the cluster in /tmp/kb.cq439e";
 
 const SHARD7_EXECUTED: &str = "e8856676-03b3-11f2-bccc-02fc00000001:1-3";
 
@@ -24,9 +28,14 @@ fn data_of_db0419e_opens_and_is_served_unchanged() {
         for (node, directory) in cluster.nodes.iter().zip(directories) {
             adopt(node, &scratch.path().join(directory), &uuid, server_id);
         }
-        start_twice(&mut cluster, &release, |node, directory| {
-            binlog::fetch(node.port(), "binlog.000002", directory);
-        });
+        start_twice(
+            &mut cluster,
+            &release,
+            Version::MINIMUM,
+            |node, directory| {
+                binlog::fetch(node.port(), "binlog.000002", directory);
+            },
+        );
     }
 }
 
@@ -69,7 +78,7 @@ fn data_and_archive_of_03723650_open_and_are_served_unchanged() {
 fn archive_of_03723650_restores_the_open_file_and_the_schema_history() {
     let (release, scratch) = unpack("03723650");
     let mut cluster = import_archive(&scratch);
-    start_twice(&mut cluster, &release, |node, directory| {
+    start_twice(&mut cluster, &release, Version::LAST, |node, directory| {
         binlog::fetch(node.port(), "binlog.000001", directory);
         let expected =
             fs::read_to_string(release.join("changes.jsonl")).expect("a file of the corpus");
@@ -128,6 +137,7 @@ fn archive_of_f804291e_restores_both_streams() {
     start_twice(
         &mut import_archive(&scratch),
         &release,
+        Version::LAST,
         |node, directory| {
             binlog::fetch(node.port(), "binlog.000001", directory);
             node.wait_streams();
@@ -186,7 +196,6 @@ fn data_of_00668104_opens_with_its_candidates_and_earlier_stale_reasons() {
         |node| {
             node.wait_streams();
             node.wait_stream_executed("shard7", "769b84a1-081f-11f2-8385-02fc00000001:1-3");
-            assert_eq!(node.cluster_version(), Some(6));
             node.wait_output(&["candidates"], "Differs from the source in g.people");
             node.wait_output(&["candidates"], "Is in maintenance");
             let status = node.status().expect("a status");
@@ -218,11 +227,75 @@ fn archive_of_00668104_restores_both_streams_and_has_their_settings_and_a_backup
         "-",
     ]);
     assert!(dump.contains("(2,'b@example.com')") && dump.contains("-- Dump completed"));
-    start_twice(&mut cluster, &release, |node, directory| {
+    start_twice(&mut cluster, &release, Version::LAST, |node, directory| {
         binlog::fetch(node.port(), "binlog.000001", directory);
         node.wait_streams();
         node.wait_stream_executed("shard7", "769b84a1-081f-11f2-8385-02fc00000001:1-3");
     });
+}
+
+#[test]
+fn data_of_d56d6102_opens_with_its_settings_backup_and_drill() {
+    open_archived("d56d6102", IDENTITY_1_2, SECRET_1_2, |node| {
+        node.wait_streams();
+        let path = tree::root().join("corpus/released/d56d6102/settings.toml");
+        let expected = fs::read_to_string(path).expect("a file of the corpus");
+        assert_eq!(
+            node.eventually(&["settings", "export"]).trim(),
+            expected.trim()
+        );
+        node.wait_output(&["candidates"], "Is in maintenance");
+        let config = node.config();
+        let backups = node.succeeds(&["backups", "list", "--json", "--config", text(&config)]);
+        assert!(backups.contains("backup-20270104-194659-e4d4"), "{backups}");
+        assert!(backups.contains("equal"), "{backups}");
+    });
+}
+
+#[test]
+fn upgrade_from_d56d6102_stays_pending_until_it_is_finalized() {
+    let (_, scratch) = unpack("d56d6102");
+    let mut cluster = adopt_cluster(&scratch, IDENTITY_1_2, SECRET_1_2);
+    cluster.bootstrap();
+    let node = &cluster.nodes[0];
+    node.wait_streams();
+    node.eventually(&["streams", "add", "pending"]);
+    let streams = ["default", "shard7", "pending"];
+    wait_version(node, &streams, Version::MINIMUM);
+    node.wait_output(&["status"], "kingbus upgrade finalize");
+    let (output, succeeded) = node.command(&["upgrade", "finalize"], None);
+    assert!(!succeeded && output.contains("--yes"), "{output}");
+
+    // A node counts the week from its first start with this binary.
+    for node in &mut cluster.nodes {
+        node.stop();
+        let started = node.data().join(format!("version-{}", Version::LAST));
+        assert!(started.exists());
+        fs::write(started, "1700000000\n").expect("written");
+    }
+    cluster.bootstrap();
+    for node in &cluster.nodes {
+        node.wait_output(&["status"], "upgrade-pending");
+    }
+    let node = &cluster.nodes[0];
+    wait_version(node, &streams, Version::MINIMUM);
+
+    node.eventually(&["upgrade", "finalize", "--yes"]);
+    node.eventually(&["streams", "add", "later"]);
+    wait_version(node, &[&streams[..], &["later"]].concat(), Version::LAST);
+    let again = node.succeeds(&["upgrade", "finalize"]);
+    assert!(again.contains("No upgrade is pending"), "{again}");
+}
+
+fn wait_version(node: &Node, streams: &[&str], version: Version) {
+    for stream in streams {
+        wait::until(&format!("stream {stream} is at version {version}"), || {
+            let status = node
+                .call("GET", &format!("/v1/streams/{stream}/status"), "")
+                .json();
+            (status["speaks"] == version.0).then_some(())
+        });
+    }
 }
 
 /// Returns a stopped node that has imported a release's archive.
@@ -239,30 +312,35 @@ fn import_archive(scratch: &Scratch) -> Cluster {
 }
 
 /// Opens a release's cluster of three nodes with its archive, and checks each node.
-fn open_archived(
-    commit: &str,
-    (uuid, server_id): (&str, u32),
-    secret: &str,
-    check: impl Fn(&Node),
-) {
+fn open_archived(commit: &str, identity: (&str, u32), secret: &str, check: impl Fn(&Node)) {
     let (release, scratch) = unpack(commit);
-    let mut cluster = Cluster::prepare(&scratch, 3, false);
+    let mut cluster = adopt_cluster(&scratch, identity, secret);
+    start_twice(
+        &mut cluster,
+        &release,
+        Version::MINIMUM,
+        |node, directory| {
+            // The first two files are purged, so they come from the archive.
+            wait::until("the archive is listed", || {
+                binlog::try_fetch(node.port(), "binlog.000001", directory).ok()
+            });
+            assert_catalog(node);
+            assert_changes(node, &release);
+            check(node);
+        },
+    );
+}
+
+fn adopt_cluster(scratch: &Scratch, (uuid, server_id): (&str, u32), secret: &str) -> Cluster {
+    let mut cluster = Cluster::prepare(scratch, 3, false);
     for node in &mut cluster.nodes {
         let data = scratch.path().join(format!("n{}/data", node.id));
         adopt(node, &data, uuid, server_id);
         replace_in_config(node, SECRET, secret);
         node.configure("segment_mib = 8");
-        node.archive(&archive_section(&scratch));
+        node.archive(&archive_section(scratch));
     }
-    start_twice(&mut cluster, &release, |node, directory| {
-        // The first two files are purged, so they come from the archive.
-        wait::until("the archive is listed", || {
-            binlog::try_fetch(node.port(), "binlog.000001", directory).ok()
-        });
-        assert_catalog(node);
-        assert_changes(node, &release);
-        check(node);
-    });
+    cluster
 }
 
 fn archive_section(scratch: &Scratch) -> String {
@@ -357,7 +435,13 @@ fn replace_in_config(node: &Node, from: &str, to: &str) {
 
 /// Starts the cluster and checks the GTIDs of each node and the binlog files that `fetch` gets from
 /// it. The second start reads the data as the first one left it.
-fn start_twice(cluster: &mut Cluster, release: &Path, fetch: impl Fn(&Node, &Path)) {
+fn start_twice(
+    cluster: &mut Cluster,
+    release: &Path,
+    version: Version,
+    fetch: impl Fn(&Node, &Path),
+) {
+    let version = u64::from(version.0);
     let executed = fs::read_to_string(release.join("executed")).expect("a GTID set");
     let sums = release.join("binlogs.sha256");
     for start in ["first", "second"] {
@@ -369,6 +453,7 @@ fn start_twice(cluster: &mut Cluster, release: &Path, fetch: impl Fn(&Node, &Pat
             fetch(node, &directory);
             run("sha256sum", &["-c", text(&sums)], &directory);
             node.wait_ready();
+            assert_eq!(node.cluster_version(), Some(version));
         }
         cluster.nodes.iter_mut().for_each(Node::stop);
     }

@@ -67,12 +67,7 @@ pub fn kingbus() -> PathBuf {
 pub fn released(commit: &str) -> PathBuf {
     let directory = cache().join("released");
     let path = directory.join(format!("kingbus-{commit}"));
-    assert!(
-        path.exists(),
-        "no {}: run `ci/lib/released {}`",
-        path.display(),
-        directory.display()
-    );
+    assert!(path.exists(), "no {}: run `ci/upgrade`", path.display());
     path
 }
 

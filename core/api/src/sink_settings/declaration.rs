@@ -1,7 +1,5 @@
-//! Derives the API's fields and a list of [`Setting`]s from one declaration. The command line, the version
-//! check and the hiding of secrets all read that list.
-
-use kingbus_base::version::Version;
+//! Derives the API's fields and a list of [`Setting`]s from one declaration. The command line and the
+//! hiding of secrets read that list.
 
 #[derive(Debug)]
 pub struct Setting {
@@ -11,8 +9,6 @@ pub struct Setting {
     /// In words. Empty if there is nothing to say.
     pub default: &'static str,
     pub destination: Destination,
-    /// The lowest cluster version in which every node can read it.
-    pub version: Version,
     pub secrecy: Secrecy,
 }
 
@@ -45,21 +41,23 @@ pub enum Secrecy {
 macro_rules! sink_settings {
     ($(
         $(#[doc = $doc:literal])+
-        $name:ident: $type:ty, $kind:expr, $destination:ident, $version:ident, $secrecy:ident
+        $name:ident: $type:ty, $kind:expr, $destination:ident, $secrecy:ident
         $(, default $default:literal)?;
     )*) => {
         /// The settings of a sink. In a `PATCH`, omitted ones are kept, and an empty string or 0 restores
         /// the default. Secrets are never shown.
-        #[derive(Clone, Default, serde::Deserialize)]
+        #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
         #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
         #[serde(deny_unknown_fields)]
         pub struct SinkSettings {
             $(
                 $(#[doc = $doc])+
                 $(#[doc = concat!(" Default: ", $default, ".")])?
+                #[serde(skip_serializing_if = "Option::is_none")]
                 pub $name: Option<$type>,
             )*
             /// In a `PATCH`, the names of settings that return to their defaults.
+            #[serde(skip_serializing_if = "Option::is_none")]
             pub unset: Option<Vec<String>>,
         }
 
@@ -69,7 +67,6 @@ macro_rules! sink_settings {
             kind: $kind,
             default: concat!($($default)?),
             destination: Destination::$destination,
-            version: Version::$version,
             secrecy: Secrecy::$secrecy,
         }),*];
 
@@ -78,22 +75,6 @@ macro_rules! sink_settings {
             pub fn given(&self) -> impl Iterator<Item = &'static Setting> + use<> {
                 let all = SETTINGS.iter().zip([$(self.$name.is_some()),*]);
                 all.filter_map(|(setting, is_given)| is_given.then_some(setting))
-            }
-        }
-
-        /// Nodes and clients of version 1.0 reject a later field, even if it is null.
-        impl serde::Serialize for SinkSettings {
-            fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-                use serde::ser::SerializeMap as _;
-
-                let mut map = serializer.serialize_map(None)?;
-                $(if self.$name.is_some() || Version::$version == Version::FOURTH {
-                    map.serialize_entry(stringify!($name), &self.$name)?;
-                })*
-                if self.unset.is_some() {
-                    map.serialize_entry("unset", &self.unset)?;
-                }
-                map.end()
             }
         }
     };

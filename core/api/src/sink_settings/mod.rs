@@ -2,126 +2,124 @@
 
 mod declaration;
 
-use kingbus_base::version::Version;
-
 use self::Kind::{Bool, Credential, List, Number, Pem, Text};
 use self::declaration::sink_settings;
 pub use self::declaration::{Destination, Kind, Secrecy, Setting};
 
 sink_settings! {
     /// Tables, such as 'shop.*,!shop.log'.
-    tables: String, Text("PATTERNS"), Any, FOURTH, Public, default "all";
+    tables: String, Text("PATTERNS"), Any, Public, default "all";
     /// Columns to leave out, such as 'shop.users.email'.
-    exclude_columns: String, Text("PATTERNS"), Any, FOURTH, Public;
+    exclude_columns: String, Text("PATTERNS"), Any, Public;
     /// Deliver only these columns, such as 'shop.users.id,shop.users.name'. Other tables are unaffected.
-    include_columns: String, Text("PATTERNS"), Any, FIFTH, Public;
+    include_columns: String, Text("PATTERNS"), Any, Public;
     /// Columns to replace by a keyed hash, or by a constant: 'shop.users.email,shop.users.phone=hidden'.
-    mask_columns: String, Text("PATTERNS"), Any, FIFTH, Public;
+    mask_columns: String, Text("PATTERNS"), Any, Public;
     /// The key of that hash.
-    mask_key: String, Credential("mask_columns"), Any, FIFTH, Secret, default "generated";
+    mask_key: String, Credential("mask_columns"), Any, Secret, default "generated";
     /// kingbus, debezium, maxwell or avro.
-    format: String, Text("NAME"), Any, FOURTH, Public, default "debezium for Kafka, otherwise kingbus";
+    format: String, Text("NAME"), Any, Public, default "debezium for Kafka, otherwise kingbus";
     /// Add the Kafka Connect schema to the Debezium format.
-    schema: bool, Bool, Any, FOURTH, Public;
+    schema: bool, Bool, Any, Public;
     /// DECIMAL in the Debezium format: string, precise or double.
-    decimals: String, Text("MODE"), Any, FOURTH, Public, default "string";
+    decimals: String, Text("MODE"), Any, Public, default "string";
     /// Maximum rows per second of a snapshot.
-    snapshot_rate: u64, Number("ROWS"), Any, FOURTH, Public, default "0, no limit";
+    snapshot_rate: u64, Number("ROWS"), Any, Public, default "0, no limit";
     /// Leave out the shadow tables of pt-online-schema-change, gh-ost and LHM, and treat a cutover as its
     /// ALTER.
-    skip_shadow_tables: bool, Bool, Any, SIXTH, Public;
+    skip_shadow_tables: bool, Bool, Any, Public;
     /// When a table becomes stale: alert, resnapshot or ignore, also by table and reason, as in
     /// 'resnapshot,shop.orders:cascade=ignore'.
-    on_stale: String, Text("RULES"), Any, FIFTH, Public, default "alert";
+    on_stale: String, Text("RULES"), Any, Public, default "alert";
     /// Shortest pause between two automatic snapshots of a table.
-    resnapshot_interval: String, Text("DURATION"), Any, FIFTH, Public, default "1m";
+    resnapshot_interval: String, Text("DURATION"), Any, Public, default "1m";
     /// Mark the start and the end of each table's snapshot, so that the destination can delete old rows.
-    markers: bool, Bool, Any, FIFTH, Public;
+    markers: bool, Bool, Any, Public;
     /// When the destination rejects a record: stop or skip.
-    on_reject: String, Text("ACTION"), Any, FIFTH, Public, default "stop";
+    on_reject: String, Text("ACTION"), Any, Public, default "stop";
     /// Maximum records in one request or Kafka transaction.
-    batch_size: u32, Number("RECORDS"), Any, FIFTH, Public, default "0, as many as fit";
+    batch_size: u32, Number("RECORDS"), Any, Public, default "0, as many as fit";
     /// The CA certificates of the destination, in PEM format.
-    ssl_ca: String, Pem, Any, FOURTH, Public, default "the system's";
+    ssl_ca: String, Pem, Any, Public, default "the system's";
     /// A client certificate, in PEM format.
-    ssl_cert: String, Pem, Any, FOURTH, Public;
+    ssl_cert: String, Pem, Any, Public;
     /// Its private key.
-    ssl_key: String, Pem, Any, FOURTH, Secret;
+    ssl_key: String, Pem, Any, Secret;
 
     /// URL of a webhook. Only its scheme and host are shown.
-    url: String, Text("URL"), Webhook, FOURTH, Secret;
+    url: String, Text("URL"), Webhook, Secret;
     /// The key that signs a webhook's requests.
-    secret: String, Credential("url"), Webhook, FOURTH, Secret, default "generated, and shown once";
+    secret: String, Credential("url"), Webhook, Secret, default "generated, and shown once";
     /// Headers of a webhook's requests. Only their names are shown.
-    headers: Vec<String>, List("NAME:VALUE"), Webhook, FIFTH, Secret;
+    headers: Vec<String>, List("NAME:VALUE"), Webhook, Secret;
     /// Time for a webhook to respond.
-    timeout: String, Text("DURATION"), Webhook, FIFTH, Public, default "30s";
+    timeout: String, Text("DURATION"), Webhook, Public, default "30s";
 
     /// Kafka brokers.
-    kafka: String, Text("HOST:PORT,..."), Kafka, FOURTH, Public;
+    kafka: String, Text("HOST:PORT,..."), Kafka, Public;
     /// at-least-once or exactly-once.
-    delivery: String, Text("GUARANTEE"), Kafka, FIFTH, Public, default "at-least-once";
+    delivery: String, Text("GUARANTEE"), Kafka, Public, default "at-least-once";
     /// How a stale table is repaired: compare reads its topic back and sends the differences, including
     /// deletes; resend sends all rows.
-    repair: String, Text("METHOD"), Kafka, SIXTH, Public, default "compare for a new sink without markers";
+    repair: String, Text("METHOD"), Kafka, Public, default "compare for a new sink without markers";
     /// Use transactions, so that the broker fences earlier producers.
-    fencing: bool, Bool, Kafka, FIFTH, Public, default "true";
+    fencing: bool, Bool, Kafka, Public, default "true";
     /// Start of the transactional ID.
-    transactional_id_prefix: String, Text("TEXT"), Kafka, FIFTH, Public, default "kingbus-";
+    transactional_id_prefix: String, Text("TEXT"), Kafka, Public, default "kingbus-";
     /// Compacted topic for an exactly-once sink's position.
-    position_topic: String, Text("NAME"), Kafka, FIFTH, Public, default "{prefix}-kingbus-position";
+    position_topic: String, Text("NAME"), Kafka, Public, default "{prefix}-kingbus-position";
     /// Write the keys, values, schemas and headers that Debezium writes by default.
-    debezium_compatible: bool, Bool, Kafka, FIFTH, Public;
+    debezium_compatible: bool, Bool, Kafka, Public;
     /// Debezium's topic.prefix.
-    topic_prefix: String, Text("NAME"), Kafka, FOURTH, Public, default "the sink's name";
+    topic_prefix: String, Text("NAME"), Kafka, Public, default "the sink's name";
     /// Topic of a table.
-    topic: String, Text("TEMPLATE"), Kafka, FOURTH, Public, default "{prefix}.{database}.{table}";
+    topic: String, Text("TEMPLATE"), Kafka, Public, default "{prefix}.{database}.{table}";
     /// Name the table in each key: auto if tables can share a topic, always or never.
-    table_in_key: String, Text("WHEN"), Kafka, FIFTH, Public, default "auto";
+    table_in_key: String, Text("WHEN"), Kafka, Public, default "auto";
     /// Send DDL to the DDL topic.
-    ddl: bool, Bool, Kafka, FIFTH, Public, default "true";
+    ddl: bool, Bool, Kafka, Public, default "true";
     /// Topic for DDL.
-    ddl_topic: String, Text("NAME"), Kafka, FOURTH, Public, default "the prefix";
+    ddl_topic: String, Text("NAME"), Kafka, Public, default "the prefix";
     /// Topic for rejected records, which otherwise stop the sink.
-    dead_letter_topic: String, Text("NAME"), Kafka, FOURTH, Public;
+    dead_letter_topic: String, Text("NAME"), Kafka, Public;
     /// Create missing topics.
-    create_topics: bool, Bool, Kafka, FOURTH, Public;
+    create_topics: bool, Bool, Kafka, Public;
     /// Partitions of a created topic.
-    partitions: u16, Number("COUNT"), Kafka, FOURTH, Public, default "the broker's";
+    partitions: u16, Number("COUNT"), Kafka, Public, default "the broker's";
     /// Replication factor of a created topic.
-    replication_factor: u16, Number("COUNT"), Kafka, FOURTH, Public, default "the broker's";
+    replication_factor: u16, Number("COUNT"), Kafka, Public, default "the broker's";
     /// Settings of a table's created topic.
-    topic_config: Vec<String>, List("NAME=VALUE"), Kafka, FIFTH, Public;
+    topic_config: Vec<String>, List("NAME=VALUE"), Kafka, Public;
     /// librdkafka properties.
-    producer_properties: Vec<String>, List("NAME=VALUE"), Kafka, FIFTH, Public;
+    producer_properties: Vec<String>, List("NAME=VALUE"), Kafka, Public;
     /// Send a tombstone after each delete.
-    tombstones: bool, Bool, Kafka, FOURTH, Public, default "true";
+    tombstones: bool, Bool, Kafka, Public, default "true";
     /// lz4, zstd, snappy, gzip or none.
-    compression: String, Text("CODEC"), Kafka, FOURTH, Public, default "lz4";
+    compression: String, Text("CODEC"), Kafka, Public, default "lz4";
     /// Size of the largest record.
-    max_record_size: String, Text("SIZE"), Kafka, FOURTH, Public, default "1MiB";
+    max_record_size: String, Text("SIZE"), Kafka, Public, default "1MiB";
     /// Use TLS.
-    tls: bool, Bool, Kafka, FOURTH, Public, default "true if a certificate is given";
+    tls: bool, Bool, Kafka, Public, default "true if a certificate is given";
     /// PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER.
-    sasl_mechanism: String, Text("NAME"), Kafka, FOURTH, Public;
+    sasl_mechanism: String, Text("NAME"), Kafka, Public;
     /// SASL user name, or OAuth client ID.
-    user: String, Text("USER"), Kafka, FOURTH, Public;
+    user: String, Text("USER"), Kafka, Public;
     /// The SASL password or client secret.
-    password: String, Credential("user"), Kafka, FOURTH, Secret;
+    password: String, Credential("user"), Kafka, Secret;
     /// Token endpoint for OAUTHBEARER.
-    oauth_token_url: String, Text("URL"), Kafka, FIFTH, Public;
+    oauth_token_url: String, Text("URL"), Kafka, Public;
     /// Scope of the tokens.
-    oauth_scope: String, Text("SCOPE"), Kafka, FIFTH, Public;
+    oauth_scope: String, Text("SCOPE"), Kafka, Public;
     /// SASL extensions for OAUTHBEARER.
-    oauth_extensions: String, Text("NAME=VALUE,..."), Kafka, FIFTH, Public;
+    oauth_extensions: String, Text("NAME=VALUE,..."), Kafka, Public;
     /// Schema registry for the avro format.
-    schema_registry: String, Text("URL"), Kafka, FIFTH, Public;
+    schema_registry: String, Text("URL"), Kafka, Public;
     /// Names of Avro fields and subjects: standard, or legacy as in version 1.1.
-    avro_names: String, Text("STYLE"), Kafka, SIXTH, Public, default "standard";
+    avro_names: String, Text("STYLE"), Kafka, Public, default "standard";
     /// User name for the registry.
-    registry_user: String, Text("USER"), Kafka, FIFTH, Public;
+    registry_user: String, Text("USER"), Kafka, Public;
     /// Its password.
-    registry_password: String, Credential("registry_user"), Kafka, FIFTH, Secret;
+    registry_password: String, Credential("registry_user"), Kafka, Secret;
     /// The CA certificates of the registry, in PEM format.
-    registry_ca: String, Pem, Kafka, FIFTH, Public, default "the system's";
+    registry_ca: String, Pem, Kafka, Public, default "the system's";
 }

@@ -1,6 +1,5 @@
 //! Keeps the replicated safeguards in line with the observations.
 
-use kingbus_base::version::Version;
 use kingbus_log::state::failover_state::Server;
 use kingbus_log::state::intents::Persisted;
 use kingbus_log::state::safeguards::{Quarantine, SafeguardChange};
@@ -78,7 +77,7 @@ impl Planner<'_> {
     /// Whether the source's options decide how it restarts, because kingbus would make it writable again. A
     /// persisted `read_only = OFF` would override them even after it has been replaced.
     pub(super) fn leaves_role_to_options(&self) -> bool {
-        self.view.policy().promotes && self.view.applied.cluster_version >= Version::SIXTH
+        self.view.policy().promotes
     }
 
     /// Removes the source's persisted role under `--promote`, and restores it when that policy ends.
@@ -111,10 +110,8 @@ impl Planner<'_> {
     }
 
     pub(super) fn propose_safeguard(&mut self, change: SafeguardChange) {
-        if self.view.applied.cluster_version >= Version::SIXTH {
-            debug!(?change, "proposing a safeguard");
-            self.propose(Proposal::Safeguard(change));
-        }
+        debug!(?change, "proposing a safeguard");
+        self.propose(Proposal::Safeguard(change));
     }
 }
 

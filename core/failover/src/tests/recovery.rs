@@ -58,7 +58,7 @@ fn mark_ends_when_the_candidate_is_seen() {
 }
 
 fn resume_without_db2(set: &mut Fixture) {
-    set.node.applied.cluster_version = Version::SIXTH;
+    set.node.applied.cluster_version = Version::LAST;
     safeguards(set).is_source_unconfirmed = true;
     set.forget(2);
     set.visit(2, VisitResult::interrupted(false, ""));

@@ -12,7 +12,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use kingbus_base::types::{NodeId, StreamId};
-use kingbus_base::version::Version;
 use kingbus_log::NewCluster;
 use kingbus_log::members::{Member, Role, configured};
 use kingbus_log::state::catalog::Command;
@@ -110,7 +109,6 @@ impl Survivors {
             streams,
             lost_nodes,
             cluster: (!has_quorum).then(|| NewCluster {
-                version: Version::FIFTH,
                 commands: vec![replace],
                 learners,
             }),

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{NodeId, StreamId};
-use kingbus_base::version::Version;
 use kingbus_log::members::{Members, configured};
 use kingbus_log::state::catalog::Command;
 use kingbus_log::state::streams::Stream;
@@ -76,7 +75,6 @@ pub fn recover_copy(stream: &Stream, log: &Recovered) -> Result<Option<NewCluste
     }
     commands.push(Command::Place(stream.placement.clone()));
     Ok(Some(NewCluster {
-        version: Version::FOURTH,
         commands,
         learners: Vec::new(),
     }))

@@ -58,9 +58,9 @@ impl Reconfiguration {
         let context = change.take_context();
         let members: Members =
             match stored::version("a membership change", &context, 1, supported_version)? {
-                (Version::FIRST, members) => stored::decode::<Vec<v1::Member>>(members)?.into(),
-                (Version::FIFTH, members) => stored::decode::<v5::Members>(members)?.into(),
-                (Version::SECOND, members) => stored::decode::<v2::Members>(members)?.into(),
+                (Version(1), members) => stored::decode::<Vec<v1::Member>>(members)?.into(),
+                (Version(5), members) => stored::decode::<v5::Members>(members)?.into(),
+                (Version(2), members) => stored::decode::<v2::Members>(members)?.into(),
                 _ => return Err(malformed()),
             };
         let right =

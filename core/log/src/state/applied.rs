@@ -137,14 +137,16 @@ impl Applied {
                     self.first_file.get_or_insert_with(|| name.clone());
                     let source = self.catalog.identity.as_ref().map(|i| i.server_uuid);
                     let is_other = self.file.is_some() && self.file_source != source;
-                    if is_other && self.cluster_version >= Version::SECOND {
+                    if is_other && self.rules().counts_generations {
                         self.generations.push(file.ordinal);
                     }
                     self.file = Some(file.clone());
                     self.set_checksum(*checksum);
                     self.file_source = source;
-                    self.commit_times =
-                        (self.cluster_version >= Version::THIRD).then_some(CommitTimes::EMPTY);
+                    self.commit_times = self
+                        .rules()
+                        .records_commit_times
+                        .then_some(CommitTimes::EMPTY);
                     ops.push(IndexOp::File(file));
                 }
                 if let Some(times) = &mut self.commit_times {
@@ -276,17 +278,16 @@ impl Applied {
     }
 
     fn set_last(&mut self, part: Part, last: Option<LastTransaction>) {
-        if self.cluster_version < Version::SECOND {
+        if !self.rules().records_last_transaction {
             return;
         }
         let source = self.catalog.identity.as_ref().map(|i| i.server_uuid);
         let is_own = |last: &LastTransaction| Some(last.gtid.tsid.uuid.server()) == source;
-        let last = match self.cluster_version {
-            // That version identifies a transaction by its commit time alone.
-            Version::SECOND => last
-                .filter(|last| last.committed_us > 0 && !last.is_large)
-                .map(|last| LastTransaction { tail: None, ..last }),
-            _ => last,
+        let last = if self.rules().records_last_content {
+            last
+        } else {
+            last.filter(|last| last.committed_us > 0 && !last.is_large)
+                .map(|last| LastTransaction { tail: None, ..last })
         };
         match (part, last) {
             (Part::Whole, None) | (Part::First | Part::Middle, _) => {}
@@ -298,7 +299,7 @@ impl Applied {
         let before = self.members.founder();
         if before != members.founder() {
             self.ancestors.extend(before);
-            let is_recovery = before.is_some() && self.cluster_version >= Version::SIXTH;
+            let is_recovery = before.is_some() && self.rules().has_safeguards;
             self.catalog.safeguards.is_source_unconfirmed =
                 is_recovery && self.catalog.can_fail_over();
         }
@@ -318,7 +319,7 @@ impl Applied {
         match command {
             Command::SetSource { definition, .. } => {
                 let named = definition.as_ref().map(|source| source.server());
-                if self.cluster_version >= Version::SIXTH {
+                if self.rules().has_safeguards {
                     self.catalog.note_held_back(named.as_ref());
                 }
                 let before = std::mem::replace(&mut self.catalog.source, definition.clone());
@@ -364,7 +365,7 @@ impl Applied {
             Command::Account { by, number, change } => {
                 self.catalog.accounts.change(*by, *number, change);
             }
-            Command::ChangeFailover { change, .. } if self.cluster_version >= Version::SIXTH => {
+            Command::ChangeFailover { change, .. } if self.rules().has_safeguards => {
                 self.catalog.change_failover_with_safeguards(change)
             }
             Command::ChangeFailover { change, .. } => self.catalog.failover_state.change(change),
@@ -390,14 +391,13 @@ impl Applied {
                 for set in [&mut self.skipped, &mut self.purged, &mut self.executed] {
                     set.union(&lacking);
                 }
-                if !lacking.is_empty() && self.cluster_version >= Version::FIFTH {
+                if !lacking.is_empty() && self.rules().marks_gaps_in_sinks {
                     let scn = self.scn();
                     self.catalog.cdc.note_gap(scn, self.index);
                 }
             }
         }
-        // An older node keeps only the latest reason, and all nodes must have the same state.
-        if self.cluster_version < Version::SIXTH {
+        if !self.rules().keeps_stale_reasons {
             self.catalog.cdc.set_earlier_reasons(Default::default());
         }
     }

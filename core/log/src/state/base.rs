@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::applied::Applied;
 use super::index::{BinlogFile, Checkpoint};
-use super::stored::{self, v1, v2, v6};
+use super::stored::{self, v1, v2};
 
 /// The state before the first entry of a log. Every GTID executed up to that point is purged.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,26 +22,14 @@ pub struct Base {
 const FIRST: u8 = 2;
 
 impl Base {
-    /// Encodes the data of a snapshot: one byte for the cluster version at that point, then
-    /// postcard.
+    /// Encodes the data of a snapshot: a version byte, then postcard.
     pub fn encode(&self) -> Vec<u8> {
-        match self.applied.cluster_version {
-            Version::FIRST => stored::encode(&[FIRST], &v1::Base::from(self)),
-            _ => v6::encode(FIRST, &v2::Base::from(self), &self.applied),
-        }
+        stored::encode_state(FIRST, &v2::Base::from(self), &self.applied)
     }
 
-    /// Decodes the output of [`encode`](Self::encode). `knows` is the highest supported version.
+    /// Decodes the output of [`encode`](Self::encode) of any version.
     pub fn decode(bytes: &[u8], supported_version: Version) -> Result<Base, Unreadable> {
-        match stored::version("a snapshot", bytes, FIRST, supported_version)? {
-            (Version::FIRST, body) => stored::decode::<v1::Base>(body).map(Into::into),
-            (version, body) => {
-                let (base, extensions) = v6::decode::<v2::Base>(version, body)?;
-                let mut base = Base::from(base);
-                extensions.restore(&mut base.applied);
-                Ok(base)
-            }
-        }
+        stored::decode_state("a snapshot", bytes, FIRST, supported_version)
     }
 
     /// Builds the base of a log that starts with `file`, from the state immediately before it.
@@ -80,5 +68,14 @@ impl Base {
         let mut applied = self.applied.clone();
         applied.base = Some(Box::new(self.clone()));
         applied
+    }
+}
+
+impl stored::State for Base {
+    type V1 = v1::Base;
+    type V2 = v2::Base;
+
+    fn applied_mut(&mut self) -> Option<&mut Applied> {
+        Some(&mut self.applied)
     }
 }

@@ -56,18 +56,6 @@ pub struct SourceDefinition {
     pub encryption: Encryption,
 }
 
-impl SourceDefinition {
-    /// Returns the lowest cluster version that can store this definition.
-    pub fn version(&self) -> Version {
-        let is_first = self.compression == CompressionSettings::default()
-            && self.encryption == Encryption::v1_default();
-        match is_first {
-            true => Version::FIRST,
-            false => Version::SECOND,
-        }
-    }
-}
-
 /// The source's properties that are presented to replicas. Stored on every node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {

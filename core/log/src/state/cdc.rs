@@ -8,14 +8,13 @@ use kingbus_api::stream_position::{Job, Progress, StreamPosition};
 use kingbus_base::fingerprint::Fingerprint;
 use kingbus_base::sealed::Sealed;
 use kingbus_base::types::{Index, NodeId};
-use kingbus_base::version::Version;
 use kingbus_binlog::scn::Scn;
 use serde::{Deserialize, Serialize};
 
 use super::catalog::{Catalog, SourceDefinition};
 use super::consumers::{Consumer, ConsumerChange, Consumers};
 use super::delivery::{Delivery, DeliveryChange};
-use super::stale_tables::{EarlierReasons, Sweep};
+use super::stale_tables::EarlierReasons;
 use super::stored::{self, v4};
 
 pub const SINKS_MAX: usize = 32;
@@ -104,7 +103,7 @@ pub enum CdcChange {
     UpdateSink(String, SinkUpdate),
 }
 
-/// Changes a sink and its [`Delivery`] in one step. It needs cluster version 5.
+/// Changes a sink and its [`Delivery`] in one step.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SinkUpdate {
     pub change: Option<SinkChange>,
@@ -158,52 +157,6 @@ pub enum Rejection {
     LimitReached,
     /// The sink's epoch has ended.
     Superseded,
-}
-
-impl CdcChange {
-    /// Returns the cluster version that it needs.
-    pub fn version(&self) -> Version {
-        let is_of_topic = |change: &DeliveryChange| {
-            matches!(
-                change,
-                DeliveryChange::SetTopic { .. }
-                    | DeliveryChange::EndRead {
-                        sweep: Sweep::ComparedTables,
-                        ..
-                    }
-            )
-        };
-        match self {
-            CdcChange::SetQueryServer(_)
-            | CdcChange::SetIndexedTables(_)
-            | CdcChange::SavePosition(..)
-            | CdcChange::RequestSnapshot(..)
-            | CdcChange::AddSink(..) => Version::FOURTH,
-            CdcChange::Sink(_, change) => match change {
-                SinkChange::Configure(..)
-                | SinkChange::Pause
-                | SinkChange::Resume
-                | SinkChange::Reset(..)
-                | SinkChange::Remove
-                | SinkChange::Claim { .. }
-                | SinkChange::Renew { .. }
-                | SinkChange::Release { .. }
-                | SinkChange::Rewind { .. } => Version::FOURTH,
-            },
-            CdcChange::UpdateSink(_, update) if update.delivery.iter().any(is_of_topic) => {
-                Version::SIXTH
-            }
-            CdcChange::UpdateSink(..) => Version::FIFTH,
-        }
-    }
-
-    /// Returns as much of an update as this cluster version can store.
-    pub fn of_sink(name: &str, update: SinkUpdate, version: Version) -> CdcChange {
-        match update.change {
-            Some(change) if version < Version::FIFTH => CdcChange::Sink(name.to_owned(), change),
-            Some(_) | None => CdcChange::UpdateSink(name.to_owned(), update),
-        }
-    }
 }
 
 impl Catalog {

@@ -70,11 +70,11 @@ pub struct Policy {
     /// Whether kingbus makes a read-only candidate writable. Otherwise, an operator or another tool
     /// must do so.
     pub promotes: bool,
-    /// Whether the old source is attached as a replica when it returns. Needs cluster version 3.
+    /// Whether the old source is attached as a replica when it returns.
     pub attaches: bool,
 }
 
-/// The settings to change in a [`Policy`]. It is stored as it is, and needs cluster version 6.
+/// The settings to change in a [`Policy`]. It is stored as it is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PolicyUpdate {
     pub after_ms: Option<u64>,
@@ -130,7 +130,7 @@ pub struct FailoverState {
     /// In no particular order.
     pub candidates: Vec<Candidate>,
     pub policy: Policy,
-    /// The switch in progress, until the cluster version allows `intents`.
+    /// The switch that version 2 left unfinished, until it is converted to `intents`.
     pub switch: Option<Switch>,
     pub intents: Intents,
 }

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::applied::Applied;
 use super::commit_times::CommitTimes;
-use super::stored::{self, v1, v2, v6};
+use super::stored::{self, v1, v2};
 use crate::chunk::Part;
 
 /// The index record of one applied entry.
@@ -213,7 +213,7 @@ macro_rules! stored_as_it_is {
 
             /// Decodes the output of [`encode`](Self::encode).
             pub fn decode(bytes: &[u8]) -> Result<$name, Unreadable> {
-                let (_, body) = stored::version($what, bytes, FIRST, Version::FIRST)?;
+                let (_, body) = stored::version($what, bytes, FIRST, Version::default())?;
                 stored::decode(body)
             }
         }
@@ -224,25 +224,22 @@ stored_as_it_is!(Row, "an index row");
 stored_as_it_is!(BinlogFile, "a binlog file in the index");
 
 impl Checkpoint {
-    /// Encodes the checkpoint for the index: one byte for the cluster version at that point, then
-    /// postcard.
+    /// Encodes the checkpoint for the index: a version byte, then postcard.
     pub fn encode(&self) -> Vec<u8> {
-        match self.applied.cluster_version {
-            Version::FIRST => stored::encode(&[FIRST], &v1::Checkpoint::from(self)),
-            _ => v6::encode(FIRST, &v2::Checkpoint::from(self), &self.applied),
-        }
+        stored::encode_state(FIRST, &v2::Checkpoint::from(self), &self.applied)
     }
 
-    /// Decodes the output of [`encode`](Self::encode).
+    /// Decodes the output of [`encode`](Self::encode) of any version.
     pub fn decode(bytes: &[u8]) -> Result<Checkpoint, Unreadable> {
-        match stored::version("an index checkpoint", bytes, FIRST, Version::LAST)? {
-            (Version::FIRST, body) => stored::decode::<v1::Checkpoint>(body).map(Into::into),
-            (version, body) => {
-                let (checkpoint, extensions) = v6::decode::<v2::Checkpoint>(version, body)?;
-                let mut checkpoint = Checkpoint::from(checkpoint);
-                extensions.restore(&mut checkpoint.applied);
-                Ok(checkpoint)
-            }
-        }
+        stored::decode_state("an index checkpoint", bytes, FIRST, Version::LAST)
+    }
+}
+
+impl stored::State for Checkpoint {
+    type V1 = v1::Checkpoint;
+    type V2 = v2::Checkpoint;
+
+    fn applied_mut(&mut self) -> Option<&mut Applied> {
+        Some(&mut self.applied)
     }
 }

@@ -17,7 +17,7 @@ use kingbus_binlog::gtid::Uuid;
 use serde::{Deserialize, Serialize};
 
 use super::catalog::SourceDefinition;
-use super::failover_state::{CANDIDATES_MAX, Server, Switch};
+use super::failover_state::{CANDIDATES_MAX, Server};
 
 /// Maximum number of `after` hooks that wait to be run.
 const HOOKS_MAX: usize = 4;
@@ -346,72 +346,6 @@ impl Intents {
             offline: false,
         };
         push_bounded(&mut self.demoted, demoted, CANDIDATES_MAX);
-    }
-
-    /// Returns as much of these intents as cluster version 2 can store.
-    pub fn to_switch(&self, source: &Server) -> Option<Switch> {
-        let pending = self
-            .promotion
-            .as_ref()
-            .filter(|one| one.stage < Stage::Finishing);
-        match &self.operation {
-            Some(operation) => Some(Switch {
-                to: operation.to.clone(),
-                promotes: operation.promotes,
-                left: operation.phase == Phase::Detached,
-                fences: operation.unfence.is_some(),
-                stays: false,
-            }),
-            // `stays` has a leader of any version make the source writable. Without `fences`, which no
-            // older leader writes, the source is new and `to` is its predecessor.
-            None => pending.map(|promotion| Switch {
-                to: promotion.origin.as_ref().unwrap_or(source).clone(),
-                promotes: true,
-                left: false,
-                fences: promotion.origin.is_none(),
-                stays: true,
-            }),
-        }
-    }
-
-    /// Returns the intents that continue a switch of cluster version 2.
-    pub fn from_switch(switch: &Switch, source: &Server) -> Intents {
-        let (cause, phase) = match (switch.left, switch.fences) {
-            // The candidate may be writable already, so there is no way back.
-            (true, _) => (Cause::Unusable, Phase::Detached),
-            (false, true) => (Cause::Switchover, Phase::Fencing),
-            (false, false) => (Cause::Switchover, Phase::Preparing),
-        };
-        let mut intents = Intents {
-            last_id: 1,
-            operation: Some(Operation {
-                id: 1,
-                cause,
-                phase,
-                origin: source.clone(),
-                to: switch.to.clone(),
-                promotes: switch.promotes,
-                force: false,
-                attaches: false,
-                fence: Fence::None,
-                fence_hook_done: false,
-                unfence: switch.fences.then(|| Persisted::both(false)),
-                channel: None,
-            }),
-            ..Intents::default()
-        };
-        if switch.stays {
-            intents.abandon("");
-            intents.failure = None;
-            intents.promotion.get_or_insert_with(|| Promotion {
-                id: 1,
-                stage: Stage::Promoting,
-                origin: Some(switch.to.clone()),
-                force: false,
-                persist: Some(Persisted::both(false)),
-            });
-        }
-        intents
     }
 }
 

@@ -12,6 +12,7 @@ pub mod delivery;
 pub mod failover_state;
 pub mod index;
 pub mod intents;
+pub mod legacy;
 pub mod meta;
 pub mod safeguards;
 pub mod schemas;

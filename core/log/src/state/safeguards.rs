@@ -1,5 +1,4 @@
 //! Defines the replicated facts that keep the cluster from trusting a server, or its own log, too much.
-//! They need cluster version 6.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -6,7 +6,6 @@
 //! file, so that earlier files can be purged.
 
 use kingbus_base::types::{Index, Span};
-use kingbus_base::version::Version;
 use kingbus_binlog::gtid::Uuid;
 use kingbus_binlog::scn::Scn;
 use serde::{Deserialize, Serialize};
@@ -70,7 +69,7 @@ pub struct Schemas {
 impl Applied {
     /// Applies a command that stores or removes the history. `span` is the body of its entry.
     pub(super) fn set_schemas(&mut self, new: Option<&NewSchemas>, span: Span) {
-        let records_tracking = self.cluster_version >= Version::FOURTH;
+        let records_tracking = self.rules().records_schema_tracking;
         let may_start = records_tracking && self.schema_tracking != Tracking::Stopped;
         let tracking = match (new.map(|new| new.replaces), self.schemas) {
             (None, _) => Tracking::Stopped,
@@ -93,6 +92,7 @@ impl Applied {
 #[cfg(test)]
 mod tests {
     use kingbus_base::types::Term;
+    use kingbus_base::version::Version;
 
     use super::*;
     use crate::state::base::Base;
@@ -100,7 +100,7 @@ mod tests {
     #[test]
     fn stopped_tracking_survives_a_purge() {
         let applied = Applied {
-            cluster_version: Version::FOURTH,
+            cluster_version: Version::LAST,
             schema_tracking: Tracking::Stopped,
             ..Applied::default()
         };

@@ -1,7 +1,6 @@
 //! Derives sequence change numbers from the applied state.
 
 use kingbus_base::injected::{Bug, injected};
-use kingbus_base::version::Version;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_binlog::scn::Scn;
 
@@ -18,7 +17,7 @@ impl Applied {
     /// Treats the GTIDs before the first stored transaction as skipped, if counting them would exhaust
     /// the SCN. An operator can add any numbers to a source's `gtid_purged`.
     pub(super) fn exclude_implausible_start(&mut self) {
-        if self.cluster_version >= Version::THIRD {
+        if self.rules().excludes_implausible_start {
             self.skipped = match self.purged.count() < START_TRANSACTIONS_MAX {
                 true => GtidSet::new(),
                 false => self.purged.clone(),
@@ -73,6 +72,7 @@ impl Applied {
 
 #[cfg(test)]
 mod tests {
+    use kingbus_base::version::Version;
     use kingbus_binlog::gtid::{GNO_MAX, Tsid, Uuid};
 
     use super::*;
@@ -88,7 +88,7 @@ mod tests {
         let tsid = Tsid::untagged(Uuid([4; 16]));
         applied.executed.add_range(tsid, 1, 5);
         assert_eq!(applied.first_scn(), Scn::new(0, u64::MAX));
-        applied.cluster_version = Version::THIRD;
+        applied.cluster_version = Version::LAST;
         applied.exclude_implausible_start();
         assert_eq!((applied.first_scn(), applied.scn()), (Scn(1), Scn(5)));
     }

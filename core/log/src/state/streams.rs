@@ -9,7 +9,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::streams::{DEFAULT, STREAMS_MAX};
 use kingbus_base::types::{NodeId, StreamId};
-use kingbus_base::version::Version;
 use serde::{Deserialize, Serialize};
 
 use super::catalog::SourceDefinition;
@@ -109,27 +108,6 @@ pub enum StreamChange {
     Founded,
     /// Replaces a stream that was never founded by one with a new ID and these founders. Since version 5.
     Recreate(Addresses),
-}
-
-impl RegistryChange {
-    /// Returns the lowest cluster version that can store it.
-    pub fn version(&self) -> Version {
-        match self {
-            RegistryChange::Replace(_) | RegistryChange::Merge(_) => Version::FIFTH,
-            RegistryChange::Stream(_, _, change) => match change {
-                StreamChange::Founded | StreamChange::Recreate(_) => Version::FIFTH,
-                StreamChange::Delete
-                | StreamChange::Move { .. }
-                | StreamChange::Set { .. }
-                | StreamChange::Rebuild(_)
-                | StreamChange::Progress { .. } => Version::FOURTH,
-            },
-            RegistryChange::Create(_)
-            | RegistryChange::Zone(..)
-            | RegistryChange::Drain(..)
-            | RegistryChange::Restore(_) => Version::FOURTH,
-        }
-    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

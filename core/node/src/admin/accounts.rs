@@ -5,9 +5,8 @@ use std::sync::Arc;
 
 use kingbus_api::refusal::ErrorCode;
 use kingbus_base::injected::{Bug, injected};
-use kingbus_base::version::Version;
 use kingbus_log::state::catalog::Command;
-use kingbus_protocol::accounts::{AccountChange, AccountOperation, AllAccounts};
+use kingbus_protocol::accounts::{AccountChange, AllAccounts};
 use serde::Serialize;
 
 use super::{RequestHandler, Requests, refuse, respond};
@@ -62,23 +61,6 @@ impl Accounts {
 
 impl RequestHandler<'_> {
     pub(crate) fn change_account(&mut self, token: u64, change: AccountChange) {
-        if self.node.applied.cluster_version < Version::SECOND {
-            let text = "accounts cannot be changed while a node runs an older version. Upgrade all nodes \
-                        first";
-            return self.refuse(token, ErrorCode::UpgradeRequired, text);
-        }
-        let names_query = match &change.what {
-            AccountOperation::Create { account, .. } => account.rights.query,
-            AccountOperation::Grant(privileges) | AccountOperation::Revoke(privileges) => {
-                privileges.query
-            }
-            AccountOperation::Alter { .. } | AccountOperation::Drop { .. } => false,
-        };
-        if names_query && self.node.applied.cluster_version < Version::FOURTH {
-            let text =
-                "A node runs an older version without the query privilege. Upgrade all nodes.";
-            return self.refuse(token, ErrorCode::UpgradeRequired, text);
-        }
         let (by, number) = (self.node.config.id.0, self.requests.next_number(self.node));
         self.propose(token, number, &Command::Account { by, number, change });
     }

@@ -13,11 +13,6 @@ use crate::io::{Effect, Event};
 
 impl RequestHandler<'_> {
     pub(crate) fn change_cdc(&mut self, token: u64, change: Box<CdcChange>) {
-        if self.node.applied.cluster_version < change.version() {
-            let text =
-                "A node runs an older version that does not support this. Upgrade all nodes.";
-            return self.refuse(token, ErrorCode::UpgradeRequired, text);
-        }
         let (by, number) = (self.node.config.id.0, self.requests.next_number(self.node));
         self.propose(token, number, &Command::Cdc { by, number, change });
     }

@@ -3,31 +3,14 @@
 
 use kingbus_api::refusal::ErrorCode;
 use kingbus_api::retention::Limits;
-use kingbus_base::version::Version;
 use kingbus_log::state::catalog::{Command, SourceDefinition, SourceUpdate};
 use kingbus_log::state::cdc::Rejection;
 use kingbus_log::state::consumers::ConsumerChange;
-use kingbus_protocol::encryption::Encryption;
 
 use super::RequestHandler;
 
 impl RequestHandler<'_> {
-    pub(crate) fn set_source(&mut self, token: u64, mut definition: Option<SourceDefinition>) {
-        if let Some(definition) = &mut definition
-            && self.node.applied.cluster_version == Version::FIRST
-            && definition.encryption == Encryption::default()
-        {
-            // The first cluster version cannot store any other setting.
-            definition.encryption = Encryption::v1_default();
-        }
-        if definition.as_ref().map(SourceDefinition::version)
-            > Some(self.node.applied.cluster_version)
-        {
-            let text = "a compressed connection to the source is not possible while a node runs an older \
-                        version. Upgrade the nodes that `kingbus status` lists, or try again shortly if \
-                        all are upgraded";
-            return self.refuse(token, ErrorCode::UpgradeRequired, text);
-        }
+    pub(crate) fn set_source(&mut self, token: u64, definition: Option<SourceDefinition>) {
         let (by, number) = (self.node.config.id.0, self.requests.next_number(self.node));
         let command = Command::SetSource {
             by,
@@ -38,12 +21,8 @@ impl RequestHandler<'_> {
     }
 
     pub(crate) fn update_source(&mut self, token: u64, update: Box<SourceUpdate>) {
-        if self.node.applied.cluster_version >= Version::THIRD {
-            let (by, number) = (self.node.config.id.0, self.requests.next_number(self.node));
-            return self.propose(token, number, &Command::UpdateSource { by, number, update });
-        }
-        let text = "A node runs an older version that does not support this. Upgrade all nodes.";
-        self.refuse(token, ErrorCode::UpgradeRequired, text);
+        let (by, number) = (self.node.config.id.0, self.requests.next_number(self.node));
+        self.propose(token, number, &Command::UpdateSource { by, number, update });
     }
 
     /// Answers the request for an update that has just been applied.
@@ -58,11 +37,6 @@ impl RequestHandler<'_> {
     }
 
     pub(crate) fn set_following(&mut self, token: u64, follow: bool) {
-        if self.node.applied.cluster_version < Version::SECOND {
-            let text = "replication cannot be paused while a node runs an older version. Upgrade all nodes \
-                        first";
-            return self.refuse(token, ErrorCode::UpgradeRequired, text);
-        }
         if self.node.applied.catalog.source.is_none() {
             let text = "no source is configured. Run `kingbus source set`";
             return self.refuse(token, ErrorCode::Rejected, text);
@@ -78,11 +52,6 @@ impl RequestHandler<'_> {
     }
 
     pub(crate) fn set_limits(&mut self, token: u64, limits: Option<Limits>) {
-        if self.node.applied.cluster_version < Version::SECOND {
-            let text = "cluster-wide retention cannot be set while a node runs an older version. Upgrade \
-                        all nodes first";
-            return self.refuse(token, ErrorCode::UpgradeRequired, text);
-        }
         let (by, number) = (self.node.config.id.0, self.requests.next_number(self.node));
         let command = Command::SetRetention { by, number, limits };
         self.propose(token, number, &command);
@@ -101,10 +70,6 @@ impl RequestHandler<'_> {
         }
         let consumers = &self.node.applied.catalog.consumers;
         let (code, text) = match &change {
-            _ if self.node.applied.cluster_version < Version::SECOND => (
-                ErrorCode::UpgradeRequired,
-                "consumers cannot be stored while a node runs an older version. Upgrade all nodes first",
-            ),
             ConsumerChange::Is(one) if !consumers.has_capacity_for(&one.name) => (
                 ErrorCode::Rejected,
                 "the limit of 256 consumers is reached. Remove unused ones with `kingbus consumers remove`",

@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use kingbus_api::refusal::{ErrorCode, Refusal, released_code};
+use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_base::types::NodeId;
-use kingbus_base::version::Version;
 use kingbus_failover::Request;
 use kingbus_log::members::MemberChange;
 use kingbus_log::state::failover_state::Server;
@@ -31,12 +30,14 @@ pub(crate) enum LeaderRequest {
     PurgeBefore(u64),
     /// Switch over to this server, or to the best candidate.
     SwitchSource(Option<Server>),
-    /// A failover request that cluster version 2 cannot express.
+    /// Any other failover request.
     Failover(Request),
     /// Forget the disconnected replica with this server ID.
     ForgetReplica(u32),
     /// Transfer leadership to this voter.
     TransferLeadershipTo(NodeId),
+    /// Raise the cluster version. Since version 7.
+    FinalizeUpgrade,
 }
 
 /// Admin requests that other nodes have forwarded to this one.
@@ -61,8 +62,7 @@ impl RequestHandler<'_> {
     pub(crate) fn forward(&mut self, token: u64, request: LeaderRequest) -> Option<LeaderRequest> {
         let is_other =
             |id: &NodeId| *id != self.node.config.id && self.node.members().get(*id).is_some();
-        let can_forward = self.node.applied.cluster_version >= Version::SECOND
-            && self.node.disk.corrupt.is_none();
+        let can_forward = self.node.disk.corrupt.is_none();
         let Some(leader) = self
             .consensus
             .leader()
@@ -139,14 +139,9 @@ impl RequestHandler<'_> {
     }
 }
 
-/// Encodes the result of a forwarded request. The error code is appended to the message, where
-/// releases that predate codes ignore it. It is omitted if the receiver recovers the same code from
-/// the text, so that a released message keeps its released bytes.
+/// Encodes the result of a forwarded request, followed by its error code if it has failed.
 fn encode_result(number: u64, refusal: Option<Refusal>) -> Bytes {
-    let code = refusal
-        .as_ref()
-        .filter(|refusal| refusal.code != released_code(&refusal.text))
-        .map(|refusal| refusal.code);
+    let code = refusal.as_ref().map(|refusal| refusal.code);
     let refused = refusal.map(|refusal| refusal.text);
     let result = ControlMessage::ForwardResult { number, refused };
     let encoded = match code {

@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_base::types::Tick;
+use kingbus_log::state::applied::Applied;
 use kingbus_log::state::catalog::Command;
 use serde::Serialize;
 
@@ -41,6 +42,10 @@ impl Requests {
     /// Returns the number of pending requests that other nodes have forwarded.
     pub(crate) fn forwarded(&self) -> usize {
         self.forwarded.waiting()
+    }
+
+    pub(crate) fn is_waiting(&self, number: u64) -> bool {
+        self.waiting.contains_key(&number)
     }
 
     /// Returns a new request number. It includes the random value drawn at startup, so numbers from
@@ -86,6 +91,9 @@ impl RequestHandler<'_> {
             let text = "the names, password and GTID set together are too long for a Raft entry";
             return self.refuse(token, ErrorCode::InvalidRequest, text);
         }
+        if let Err(refusal) = check_version(&self.node.applied, command) {
+            return self.answer(token, Some(refusal));
+        }
         if self.consensus.propose_command(self.node, command) {
             self.requests.register(self.node, number, token);
         } else {
@@ -127,6 +135,22 @@ impl RequestHandler<'_> {
     }
 }
 
+/// Explains why the cluster version does not allow a command now.
+fn check_version(applied: &Applied, command: &Command) -> Result<(), Refusal> {
+    if applied.is_upgrading() {
+        let text = "this node is waiting for a leader to set the cluster version; try again";
+        return Err(Refusal::new(ErrorCode::NoLeader, text));
+    }
+    let needed = command.version();
+    if needed > applied.cluster_version {
+        let text = format!(
+            "This needs cluster version {needed}. Upgrade all nodes, then run `kingbus upgrade finalize`."
+        );
+        return Err(Refusal::new(ErrorCode::UpgradeRequired, text));
+    }
+    Ok(())
+}
+
 /// Answers a request that was made on this node.
 pub(crate) fn respond(out: &mut Effects, token: u64, refused: Option<Refusal>) {
     out.push_back(Effect::Admin(match refused {
@@ -138,4 +162,26 @@ pub(crate) fn respond(out: &mut Effects, token: u64, refused: Option<Refusal>) {
 /// Fails a request that was made on this node.
 pub(crate) fn refuse(out: &mut Effects, token: u64, code: ErrorCode, text: &str) {
     respond(out, token, Some(Refusal::new(code, text)));
+}
+
+#[cfg(test)]
+mod tests {
+    use kingbus_base::version::Version;
+
+    use super::*;
+
+    #[test]
+    fn command_of_the_next_version_says_how_to_finalize() {
+        let check = |cluster_version| {
+            let applied = Applied {
+                cluster_version,
+                ..Applied::default()
+            };
+            check_version(&applied, &Command::SetClusterVersion(Version::LAST))
+        };
+        let refusal = check(Version::MINIMUM).expect_err("it is too new");
+        assert_eq!(refusal.code, ErrorCode::UpgradeRequired);
+        assert!(refusal.text.contains("`kingbus upgrade finalize`"));
+        assert_eq!(check(Version::LAST), Ok(()));
+    }
 }

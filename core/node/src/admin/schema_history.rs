@@ -1,7 +1,5 @@
 //! Handles admin requests for the schema history.
 
-use kingbus_api::refusal::ErrorCode;
-use kingbus_base::version::Version;
 use kingbus_log::state::catalog::Command;
 use kingbus_log::state::schemas::{NewSchemas, Schemas};
 
@@ -15,7 +13,7 @@ impl RequestHandler<'_> {
         let schemas = Box::new(Schemas {
             kept: applied.schemas,
             is_lost: is_before(applied.first()),
-            is_due: self.node.is_schema_history_old() && self.consensus.leads_with_all_applied(),
+            is_due: self.node.is_schema_history_old() && self.consensus.is_ready_leader(self.node),
             source: applied.catalog.source.clone(),
             end: (applied.scn(), applied.file_source),
         });
@@ -24,11 +22,6 @@ impl RequestHandler<'_> {
     }
 
     pub(crate) fn set_schemas(&mut self, token: u64, new: Option<NewSchemas>) {
-        if self.node.applied.cluster_version < Version::SECOND {
-            let text = "the schema history cannot be stored while a node runs an older version. Upgrade \
-                        all nodes first";
-            return self.refuse(token, ErrorCode::UpgradeRequired, text);
-        }
         let (by, number) = (self.node.config.id.0, self.requests.next_number(self.node));
         self.propose(token, number, &Command::Schemas { by, number, new });
     }

@@ -1,6 +1,6 @@
 //! Proposes changes to the registry of streams, and reports their outcome.
 
-use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_api::refusal::Refusal;
 use kingbus_log::state::catalog::Command;
 use kingbus_log::state::streams::RegistryChange;
 
@@ -9,10 +9,6 @@ use crate::io::{Effect, Event};
 
 impl RequestHandler<'_> {
     pub(crate) fn change_registry(&mut self, token: u64, change: Box<RegistryChange>) {
-        if self.node.applied.cluster_version < change.version() {
-            let text = "Streams are available once all nodes have started with this version.";
-            return self.refuse(token, ErrorCode::UpgradeRequired, text);
-        }
         let (by, number) = (self.node.config.id.0, self.requests.next_number(self.node));
         self.propose(token, number, &Command::Registry { by, number, change });
     }

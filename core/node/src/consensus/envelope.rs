@@ -310,7 +310,7 @@ impl Envelope {
         head.extend_from_slice(&self.leader_has.0.to_le_bytes());
         head.extend_from_slice(&self.needs.0.to_le_bytes());
         let flags = u8::from(self.gone) * NOT_A_MEMBER + u8::from(self.nearly_full) * NEARLY_FULL;
-        head.push(flags | (self.supported_version.0 - Version::FIRST.0) << VERSION_SHIFT);
+        head.push(flags | (self.supported_version.0 - 1) << VERSION_SHIFT);
         head.extend_from_slice(&DiskId::number(self.disk).to_le_bytes());
         head.extend_from_slice(&DiskId::number(self.receiver_disk).to_le_bytes());
         head.extend_from_slice(&DiskId::number(self.founder).to_le_bytes());
@@ -401,7 +401,7 @@ fn parse_head(frame: &[u8]) -> Result<(usize, Vec<usize>, Envelope), PeerError> 
         disk,
         receiver_disk,
         founder,
-        supported_version: Version(Version::FIRST.0 + (flags >> VERSION_SHIFT)),
+        supported_version: Version(1 + (flags >> VERSION_SHIFT)),
         message,
     };
     Ok((frame.len() - reader.len(), lens, envelope))

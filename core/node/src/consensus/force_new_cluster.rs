@@ -9,7 +9,6 @@ use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{DiskId, Index, SegmentId};
 use kingbus_base::version::Version;
 use kingbus_log::members::{Member, Members, Role};
-use kingbus_log::state::applied::Applied;
 use kingbus_log::state::catalog::Command;
 use kingbus_log::{HardState, NewCluster, Recovered, SegmentStart, Writer};
 use raft::eraftpb::{Entry, EntryType};
@@ -49,11 +48,9 @@ pub fn force_new_cluster(
         data: data.into(),
         ..Entry::default()
     };
-    let version = new
-        .version
-        .max(needed_version(applied).min(config.supported_version));
-    let expected_voters = expected::after_recovery(applied, version);
-    let version = Command::SetClusterVersion(version);
+    let expected_voters = expected::after_recovery(applied);
+    // An older log could not store the rest. A pending upgrade stays pending.
+    let version = Command::SetClusterVersion(Version::MINIMUM);
     let commands = (1..).zip(
         [&version]
             .into_iter()
@@ -91,15 +88,6 @@ pub fn force_new_cluster(
     writer.append(Some(hard), commands, applied.index, true, &mut effects);
     writer.append(None, membership, Index(last + count), true, &mut effects);
     effects
-}
-
-/// Only version 6 records the lost voters, and that the servers have to confirm the source.
-fn needed_version(applied: &Applied) -> Version {
-    if applied.members.voters().count() > 1 || applied.catalog.can_fail_over() {
-        Version::SIXTH
-    } else {
-        Version::FIRST
-    }
 }
 
 fn new_members(
@@ -160,6 +148,7 @@ impl Consensus {
 #[cfg(test)]
 mod tests {
     use kingbus_base::types::NodeId;
+    use kingbus_log::state::applied::Applied;
 
     use super::*;
 
@@ -168,11 +157,10 @@ mod tests {
         let records_loss = |count| {
             let voters = (1..=count).map(|id| Member::voter(NodeId(id), format!("kb{id}:7307")));
             let applied = Applied {
-                cluster_version: Version::FIFTH,
                 members: Members::new(voters.collect()),
                 ..Applied::default()
             };
-            expected::after_recovery(&applied, needed_version(&applied)).is_some()
+            expected::after_recovery(&applied).is_some()
         };
         assert!(records_loss(3));
         assert!(!records_loss(1));

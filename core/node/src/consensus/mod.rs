@@ -205,6 +205,11 @@ impl Consensus {
         self.is_leader() && self.raft.raft.apply_to_current_term()
     }
 
+    /// Whether this leader may act on its state: it is current, and is not being upgraded.
+    pub(crate) fn is_ready_leader(&self, node: &NodeState) -> bool {
+        self.leads_with_all_applied() && !node.applied.is_upgrading()
+    }
+
     pub(crate) fn term(&self) -> u64 {
         self.raft.raft.term
     }

@@ -15,13 +15,17 @@ use crate::state::NodeState;
 impl Consensus {
     /// Proposes a command, on any node. Returns false if the proposal cannot be accepted now.
     pub(crate) fn propose_command(&mut self, node: &NodeState, command: &Command) -> bool {
+        !node.applied.is_upgrading()
+            && command.version() <= node.applied.cluster_version
+            && self.propose_upgrade(node, command)
+    }
+
+    /// Proposes a command whatever the cluster version is.
+    pub(crate) fn propose_upgrade(&mut self, node: &NodeState, command: &Command) -> bool {
         if self.is_log_full(node) {
             return false;
         }
-        assert!(
-            command.fits(),
-            "the proposer has checked the cluster version"
-        );
+        assert!(command.fits(), "the proposer has checked its size");
         let message = proposal(node.config.id.0, command.encode().into());
         self.raft.raft.step(message).is_ok()
     }

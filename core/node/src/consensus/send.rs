@@ -152,12 +152,12 @@ impl ReplicationHandler<'_> {
     /// Strips from a message anything that the receiver may be unable to read. Returns whether the
     /// rest should be sent.
     fn strip_unsupported(&self, message: &mut Message) -> bool {
-        let cluster_version = self.node.applied.cluster_version;
+        let cluster_version = self.node.applied.cluster_version.max(Version::MINIMUM);
         let carries = matches!(
             message.msg_type,
             MessageType::MsgAppend | MessageType::MsgSnapshot
         );
-        if !carries || cluster_version == Version::FIRST {
+        if !carries {
             return true;
         }
         match self.peers.supported_version(self.node, NodeId(message.to)) {

@@ -1,7 +1,6 @@
 //! Handles admin requests for a switchover and for changes to the failover candidates.
 
 use kingbus_api::refusal::ErrorCode;
-use kingbus_base::version::Version;
 use kingbus_failover::Request;
 use kingbus_log::state::catalog::Command;
 use kingbus_log::state::failover_state::{CANDIDATES_MAX, FailoverChange, Server};
@@ -32,9 +31,6 @@ impl FailoverHandler<'_> {
 
     /// Starts or ends the maintenance of a candidate or a former source.
     pub(crate) fn set_maintenance(&mut self, token: u64, server: Server, is_on: bool) {
-        if !self.require_version(token, Version::SIXTH) {
-            return;
-        }
         let catalog = &self.node.applied.catalog;
         if is_on
             && catalog
@@ -58,9 +54,6 @@ impl FailoverHandler<'_> {
         server: Server,
         mut result: ComparisonResult,
     ) {
-        if !self.require_version(token, Version::SIXTH) {
-            return;
-        }
         // The entry needs only the names that can change the record.
         let safeguards = &self.node.applied.catalog.safeguards;
         let recorded = &safeguards.differing_tables;
@@ -91,32 +84,8 @@ impl FailoverHandler<'_> {
         self.request_handler().propose(token, number, &command);
     }
 
-    /// Refuses a request unless every node understands `version`. Returns whether they do.
-    pub(crate) fn require_version(&mut self, token: u64, version: Version) -> bool {
-        let is_supported = self.node.applied.cluster_version >= version;
-        if !is_supported {
-            let text =
-                "A node runs an older version that does not support this. Upgrade all nodes.";
-            self.request_handler()
-                .refuse(token, ErrorCode::UpgradeRequired, text);
-        }
-        is_supported
-    }
-
     /// Handles a request to change the failover candidates or policy.
     pub(crate) fn change_failover(&mut self, token: u64, change: FailoverChange) {
-        let version = match change {
-            FailoverChange::UpdatePolicy(_) => Version::SIXTH,
-            FailoverChange::Policy(policy) if policy.attaches => Version::THIRD,
-            FailoverChange::Add(_)
-            | FailoverChange::Remove(_)
-            | FailoverChange::Policy(_)
-            | FailoverChange::Switch(_)
-            | FailoverChange::Resolved(..) => Version::SECOND,
-        };
-        if !self.require_version(token, version) {
-            return;
-        }
         let failover_state = &self.node.applied.catalog.failover_state;
         let refused = match &change {
             FailoverChange::Add(one) => {

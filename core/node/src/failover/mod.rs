@@ -3,7 +3,6 @@
 
 mod admin_requests;
 mod monitoring;
-mod version2;
 
 use kingbus_api::alert::Kind;
 use kingbus_api::failover::{Check, CheckCode, FailoverStatus};
@@ -13,13 +12,11 @@ use kingbus_base::types::Tick;
 use kingbus_failover::{Output, Proposal, Reconciler, Replica, Stream, TaskResult, View};
 use kingbus_log::state::catalog::Command;
 use kingbus_log::state::failover_state::{FailoverChange, Server};
-use kingbus_log::state::intents::Intents;
 use kingbus_log::state::meta::Change;
 use kingbus_log::state::safeguards::SafeguardChange;
 use serde::Serialize;
 
 use self::monitoring::Monitoring;
-use self::version2::VolatileIntents;
 use crate::admin::{RequestHandler, Requests};
 use crate::consensus::{Confirmation, Consensus};
 use crate::ingest::Ingest;
@@ -31,7 +28,6 @@ use crate::state::{Effects, NodeState};
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct Failover {
     reconciler: Reconciler,
-    volatile: VolatileIntents,
     term: Option<u64>,
     monitoring: Monitoring,
 }
@@ -42,26 +38,17 @@ impl Failover {
         self.reconciler.watched()
     }
 
-    pub(crate) fn intents<'a>(&'a self, node: &'a NodeState) -> &'a Intents {
-        self.volatile.or_applied(node)
-    }
-
     pub(crate) fn login_not_refused_at(&self, node: &NodeState) -> Option<Tick> {
         self.reconciler
             .login_not_refused_at(&node.applied.catalog.source.as_ref()?.server())
     }
 
     pub(crate) fn is_source_stalled(&self, node: &NodeState, ingest: &Ingest) -> bool {
-        self.reconciler
-            .is_source_stalled(&view(node, ingest, self.intents(node)))
+        self.reconciler.is_source_stalled(&view(node, ingest))
     }
 
     pub(crate) fn set_replicas(&mut self, replicas: Vec<Replica>) {
         self.reconciler.set_replicas(replicas);
-    }
-
-    pub(crate) fn command_applied(&mut self, command: &Command) {
-        self.volatile.command_applied(command);
     }
 
     /// Adopts what the leader reports about the source, for when this node takes over.
@@ -74,7 +61,7 @@ impl Failover {
         if let (Some(host), Some(port), Some(status)) =
             (source.host.clone(), source.port, &source.failover_state)
         {
-            let view = view(node, ingest, self.volatile.or_applied(node));
+            let view = view(node, ingest);
             self.monitoring.lag.leader_reported(status, node.now);
             self.reconciler.leader_reported(
                 &view,
@@ -87,9 +74,7 @@ impl Failover {
 
     /// Returns the failover status as the leader sees it.
     pub(crate) fn status(&self, node: &NodeState, ingest: &Ingest) -> FailoverStatus {
-        let mut status = self
-            .reconciler
-            .status(&view(node, ingest, self.intents(node)));
+        let mut status = self.reconciler.status(&view(node, ingest));
         // Without candidates, only the replication connection looks at the source.
         status.source_read_only |=
             status.candidates.is_empty() && ingest.is_dumping() && ingest.read_only();
@@ -105,18 +90,17 @@ impl Failover {
     }
 
     pub(crate) fn alerts(&self, node: &NodeState, ingest: &Ingest) -> Vec<(Kind, String, String)> {
-        self.reconciler
-            .alerts(&view(node, ingest, self.intents(node)))
+        self.reconciler.alerts(&view(node, ingest))
     }
 }
 
 /// Returns a view in which the reconciler decides nothing.
-fn view<'a>(node: &'a NodeState, ingest: &Ingest, intents: &'a Intents) -> View<'a> {
+fn view<'a>(node: &'a NodeState, ingest: &Ingest) -> View<'a> {
     View {
         now: node.now,
         unix_s: node.unix_s(),
         applied: &node.applied,
-        intents,
+        intents: &node.applied.catalog.failover_state.intents,
         is_settled: false,
         is_all_applied: false,
         stream: match (ingest.is_streaming_now(), ingest.is_caught_up(node)) {
@@ -179,14 +163,14 @@ impl FailoverHandler<'_> {
     }
 
     fn is_permitted(&self, number: u64) -> bool {
-        let view = view(self.node, self.ingest, self.failover.intents(self.node));
+        let view = view(self.node, self.ingest);
         self.leads()
             && self.failover.term == Some(self.consensus.term())
             && self.failover.reconciler.permits(&view, number)
     }
 
     fn leads(&self) -> bool {
-        self.consensus.leads_with_all_applied()
+        self.consensus.is_ready_leader(self.node)
             && self.node.disk.corrupt.is_none()
             && self.node.applied.catalog.stood_down.is_none()
     }
@@ -196,31 +180,17 @@ impl FailoverHandler<'_> {
         let term = self.leads().then(|| self.consensus.term());
         let (node, failover) = (self.node, &mut *self.failover);
         if term.is_none() || failover.term != term {
-            failover.volatile = VolatileIntents::default();
-            failover.reconciler.follow(&view(
-                node,
-                self.ingest,
-                failover.volatile.or_applied(node),
-            ));
+            failover.reconciler.follow(&view(node, self.ingest));
         }
         failover.term = term;
         failover.summarize(node, self.ingest, self.out);
         if term.is_some() {
-            let mut is_settled = self.is_settled();
-            if is_settled && let Some(command) = self.failover.volatile.synchronize(node) {
-                self.propose(&command);
-                is_settled = false;
-            }
-            let Failover {
-                reconciler,
-                volatile,
-                ..
-            } = &mut *self.failover;
             let view = View {
-                is_settled,
+                is_settled: self.is_settled(),
                 is_all_applied: self.consensus.is_all_applied(node),
-                ..view(node, self.ingest, volatile.or_applied(node))
+                ..view(node, self.ingest)
             };
+            let reconciler = &mut self.failover.reconciler;
             input(reconciler, &view);
             reconciler.lead(&view);
         }
@@ -267,20 +237,13 @@ impl FailoverHandler<'_> {
                 .out
                 .push_back(Effect::Event(Event::Failover { is_warning, text })),
             Output::Propose(Proposal::Intents(intents)) => {
-                if let Some(command) = self.failover.volatile.replace(self.node, intents) {
-                    self.propose(&command);
-                }
+                self.propose(&Command::SetIntents(intents))
             }
-            Output::Propose(Proposal::Source(definition)) => {
-                let next = self.failover.volatile.after_new_source(&definition);
-                let definition = Some(*definition);
-                self.propose(&Command::SetSource {
-                    by: 0,
-                    number: 0,
-                    definition,
-                });
-                next.iter().for_each(|command| self.propose(command));
-            }
+            Output::Propose(Proposal::Source(definition)) => self.propose(&Command::SetSource {
+                by: 0,
+                number: 0,
+                definition: Some(*definition),
+            }),
             Output::Propose(Proposal::Safeguard(change)) => self.propose(&Command::Safeguard {
                 by: 0,
                 number: 0,

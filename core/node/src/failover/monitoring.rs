@@ -18,7 +18,7 @@ pub(super) struct Monitoring {
 
 impl Failover {
     pub(crate) fn sample_lag(&mut self, node: &NodeState, ingest: &Ingest) {
-        let view = view(node, ingest, self.volatile.or_applied(node));
+        let view = view(node, ingest);
         self.monitoring.lag.sample(&self.reconciler, &view);
     }
 
@@ -27,12 +27,12 @@ impl Failover {
         node: &NodeState,
         ingest: &Ingest,
     ) -> Vec<(Kind, String, String)> {
-        let view = view(node, ingest, self.intents(node));
+        let view = view(node, ingest);
         self.monitoring.lag.alerts(&self.reconciler, &view)
     }
 
     pub(crate) fn stats(&self, node: &NodeState, ingest: &Ingest) -> FailoverStats {
-        let view = view(node, ingest, self.intents(node));
+        let view = view(node, ingest);
         FailoverStats {
             candidates: self.monitoring.lag.status(&self.reconciler, &view),
             ..self.monitoring.summarizer.stats()
@@ -41,16 +41,13 @@ impl Failover {
 
     /// Emits the summary of an operation that has just ended.
     pub(super) fn summarize(&mut self, node: &NodeState, ingest: &Ingest, out: &mut Effects) {
-        let intents = self.volatile.or_applied(node);
+        let intents = &node.applied.catalog.failover_state.intents;
         let summarizer = &mut self.monitoring.summarizer;
         if intents.operation.is_none() && intents.promotion.is_none() && summarizer.is_idle() {
             return;
         }
-        let summary = summarizer.observe(
-            &self.reconciler,
-            &view(node, ingest, intents),
-            self.term.is_some(),
-        );
+        let summary =
+            summarizer.observe(&self.reconciler, &view(node, ingest), self.term.is_some());
         if let Some(Summary { is_warning, text }) = summary {
             out.push_back(Effect::Event(Event::FailoverSummary { is_warning, text }));
         }

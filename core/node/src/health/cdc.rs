@@ -7,7 +7,6 @@ use kingbus_api::cdc::{
     CdcReport, QueryServerHealth, QueryServerStatus, SinkReport, SinkState, SinkStatus,
 };
 use kingbus_api::sink_tables::{SinkTable, TableSet, TableState};
-use kingbus_base::version::Version;
 use kingbus_log::state::applied::Applied;
 use kingbus_log::state::cdc::QueryServer;
 use kingbus_log::state::delivery::Delivery;
@@ -90,7 +89,7 @@ impl CdcHealth {
                 lag_transactions: applied.transactions().saturating_sub(stored),
                 report,
                 tables,
-                tracks_tables: applied.cluster_version >= Version::FIFTH,
+                tracks_tables: true,
                 snapshot_error: delivery.and_then(|delivery| delivery.snapshot_error.clone()),
                 fencing_error: delivery.and_then(|delivery| delivery.fencing.error().cloned()),
                 dead_letter: delivery.and_then(|delivery| delivery.dead_letter.clone()),

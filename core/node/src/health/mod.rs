@@ -15,21 +15,20 @@ mod panics;
 pub(crate) mod replica_roster;
 pub(crate) mod round_trip;
 pub(crate) mod settings;
+pub(crate) mod trailer;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use kingbus_api::alert::{Alert, Kind};
-use kingbus_api::failover::FailoverStatus;
 use kingbus_api::report::{NodeReport, ReplicaReport, Report};
 use kingbus_api::schema::SchemaReport;
-use kingbus_api::states::{Commits, NodeRole, SourceState};
+use kingbus_api::states::NodeRole;
 use kingbus_api::status::SourceStatus;
 use kingbus_base::types::{NodeId, TICK_MS, Tick};
-use kingbus_base::version::Version;
 use kingbus_failover::Replica;
 use kingbus_log::members::MEMBERS_MAX;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
 use self::growth::Growth;
 use self::replica_roster::{Census, ReplicaRoster};
@@ -49,70 +48,6 @@ const UNREACHABLE_AFTER_MS: u64 = 4_000;
 /// Conditions that clear sooner than this, such as an election or a reconnect to the source, raise
 /// no alert.
 const ALERT_DELAY_MS: u64 = 2_000;
-
-/// The fields of the source's status that cluster version 2 does not have. They follow the report,
-/// where an older node ignores them.
-#[derive(Default, PartialEq, Serialize, Deserialize)]
-struct SourceTrailer {
-    failover: Option<FailoverStatus>,
-    commits: Commits,
-    semi_sync_enabled: Option<bool>,
-    confirmed_ms: Option<u64>,
-}
-
-impl SourceTrailer {
-    fn of(source: &SourceStatus) -> SourceTrailer {
-        SourceTrailer {
-            failover: source
-                .failover_state
-                .clone()
-                .filter(FailoverStatus::needs_trailer),
-            commits: source.commits,
-            semi_sync_enabled: source.semi_sync_enabled,
-            confirmed_ms: source.confirmed_ms,
-        }
-    }
-
-    fn complete(self, source: &mut SourceStatus) {
-        source.failover_state = self.failover.or(source.failover_state.take());
-        (source.commits, source.semi_sync_enabled) = (self.commits, self.semi_sync_enabled);
-        source.confirmed_ms = self.confirmed_ms;
-    }
-}
-
-/// Encodes the fields of a report that cluster version 2 does not have: the [`SourceTrailer`], the
-/// replicas' names, and the candidates. Empty parts at the end are omitted.
-fn trailer(report: &Report) -> Vec<u8> {
-    let source = report.source.as_ref().map(SourceTrailer::of);
-    let source = source.unwrap_or_default();
-    let names: Vec<_> = report.replicas.iter().map(|one| &one.name).collect();
-    let encoded = if !report.candidates.is_empty() {
-        postcard::to_stdvec(&(source, names, &report.candidates))
-    } else if names.iter().any(|name| name.is_some()) {
-        postcard::to_stdvec(&(source, names))
-    } else if source != SourceTrailer::default() {
-        postcard::to_stdvec(&source)
-    } else {
-        Ok(Vec::new())
-    };
-    encoded.expect("a report can be encoded")
-}
-
-/// Completes a received report with the fields in its [`trailer`].
-pub(crate) fn apply_trailer(report: &mut Report, trailer: &[u8]) {
-    let Ok((fields, names)) = postcard::take_from_bytes::<SourceTrailer>(trailer) else {
-        return;
-    };
-    if let Some(source) = &mut report.source {
-        fields.complete(source);
-    }
-    let (names, candidates): (Vec<Option<String>>, _) =
-        postcard::take_from_bytes(names).unwrap_or_default();
-    report.candidates = postcard::from_bytes(candidates).unwrap_or_default();
-    for (replica, name) in report.replicas.iter_mut().zip(names) {
-        replica.name = name;
-    }
-}
 
 /// This node's view of its own health and that of the other members.
 #[derive(Debug, Default, Serialize)]
@@ -239,8 +174,9 @@ impl Health {
         peers: &Peers,
         out: &mut Effects,
     ) {
-        let is_due = consensus.is_leader() && node.applied.cluster_version >= Version::THIRD;
-        if is_due && let Some(entries) = self.roster.announcement() {
+        if consensus.is_leader()
+            && let Some(entries) = self.roster.announcement()
+        {
             let message = ControlMessage::DisconnectedReplicas(entries);
             peers.send_control(node, consensus, out, &message, self.reports.keys().copied());
         }
@@ -255,16 +191,16 @@ impl Health {
         out: &mut Effects,
         message: &ControlMessage,
     ) {
-        if consensus.is_leader() && node.applied.cluster_version >= Version::FOURTH {
+        if consensus.is_leader() {
             peers.send_control(node, consensus, out, message, self.reports.keys().copied());
         }
     }
 
     /// Starts and stops tracking nodes to match the membership. Returns whether this node exchanges
-    /// reports: a non-member does not, and the first cluster version has none.
+    /// reports. A non-member does not, nor does a node with an empty log, which may have been wiped.
     pub(crate) fn track_members(&mut self, node: &NodeState, role: NodeRole) -> bool {
         self.untracked.clear();
-        if node.applied.cluster_version < Version::SECOND || role == NodeRole::Outside {
+        if node.applied.members.is_empty() || role == NodeRole::Outside {
             self.reports.clear();
             return false;
         }
@@ -304,28 +240,14 @@ impl Health {
         let members = std::mem::take(&mut self.untracked);
         // It must not be promoted before it knows that it is a member.
         report.checked = false;
-        if node.applied.cluster_version >= Version::SECOND {
+        if !node.applied.members.is_empty() {
             let payload = self.encode_report(node, report);
             peers.send_encoded(node, consensus, out, payload, members);
         }
     }
 
     fn encode_report(&self, node: &NodeState, mut report: Report) -> Bytes {
-        // An older node would drop the whole report because of one alert that it does not know.
-        report
-            .alerts
-            .retain(|alert| alert.kind.version() <= node.applied.cluster_version);
-        // To an older node, an unknown state would mean that the leader is not connected.
-        if let Some(source) = &mut report.source
-            && source.state == SourceState::Stalled
-            && node.applied.cluster_version < Version::FIFTH
-        {
-            source.state = SourceState::Streaming;
-        }
-        if node.applied.cluster_version < Version::SIXTH {
-            report.candidates.clear();
-        }
-        let trailer = trailer(&report);
+        let trailer = trailer::take(&mut report);
         let mut payload = ControlMessage::Report(Box::new(report), self.ping(node))
             .encode()
             .to_vec();
@@ -502,10 +424,9 @@ impl Health {
                 alert.node,
             )
         });
-        // Every node reports a missing quorum; list it only once.
-        all.dedup_by(|a, b| {
-            a.kind == b.kind && matches!(a.kind, Kind::NoLeader | Kind::CommitsBlocked)
-        });
+        // Every node reports these; list them only once.
+        let shared = [Kind::NoLeader, Kind::CommitsBlocked, Kind::OlderVersion];
+        all.dedup_by(|a, b| a.kind == b.kind && shared.contains(&a.kind));
         all
     }
 
@@ -523,34 +444,5 @@ fn narrow_to_member(id: NodeId, alerts: &mut Vec<Alert>) {
         alert.node = id.0;
         alert.text = format!("Node {id} has no contact with the leader, and receives no binlog");
         alerts.retain(|alert| alert.kind != Kind::CommitsBlocked);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use kingbus_api::states::ReplicaState;
-
-    use super::*;
-
-    #[test]
-    fn names_of_replicas_travel_in_the_trailer() {
-        let mut sent = Report::for_corrupt_node(NodeId(1), "");
-        let names = [None, Some("db2:3306".to_owned())];
-        sent.replicas.extend(names.map(|name| ReplicaReport {
-            client: String::new(),
-            server_id: 2,
-            uuid: None,
-            state: ReplicaState::Waiting,
-            behind_ms: 0,
-            sent: None,
-            acknowledged: None,
-            lacks: None,
-            name,
-        }));
-        let bytes = postcard::to_stdvec(&sent).expect("encoded");
-        let mut received: Report = postcard::from_bytes(&bytes).expect("decoded");
-        assert!(trailer(&received).is_empty(), "the report has no names");
-        apply_trailer(&mut received, &trailer(&sent));
-        assert_eq!(received, sent);
     }
 }

@@ -5,7 +5,6 @@
 use std::collections::BTreeMap;
 
 use kingbus_base::types::{NodeId, TICK_MS, Tick};
-use kingbus_base::version::Version;
 use serde::Serialize;
 
 use super::Health;
@@ -40,9 +39,7 @@ impl Health {
         peers: &Peers,
         out: &mut Effects,
     ) {
-        if !node.now.0.is_multiple_of(EXCHANGE_TICKS)
-            || node.applied.cluster_version < Version::SIXTH
-        {
+        if !node.now.0.is_multiple_of(EXCHANGE_TICKS) {
             return;
         }
         let Some(own) = own_settings(node) else {

@@ -4,7 +4,6 @@ use kingbus_api::facts::SourceFacts;
 use kingbus_api::states::{Commits, SourceState};
 use kingbus_api::status::SourceStatus;
 use kingbus_base::types::Tick;
-use kingbus_base::version::Version;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::catalog::Command;
 use kingbus_log::state::safeguards::SafeguardChange;
@@ -195,7 +194,6 @@ impl IngestHandler<'_> {
         if is_in_use
             && !applied.catalog.safeguards.is_semi_sync_expected
             && !watch.has_proposed_expectation
-            && applied.cluster_version >= Version::SIXTH
         {
             let command = Command::Safeguard {
                 by: 0,

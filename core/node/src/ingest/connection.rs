@@ -4,11 +4,10 @@
 //! confirm leadership ── connect ── validate the source ── update the catalog ── dump ── stream
 //! ```
 
-use kingbus_api::facts::{SourceFacts, SourceVariables};
+use kingbus_api::facts::SourceFacts;
 use kingbus_base::backoff::Backoff;
 use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{Epoch, Tick};
-use kingbus_base::version::Version;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::catalog::{Command, Identity};
 use kingbus_source::{Failure, Retry};
@@ -53,7 +52,7 @@ impl IngestHandler<'_> {
     /// Connects or disconnects according to this node's role, and proposes the chunks received
     /// unless `is_blocked`.
     pub(crate) fn advance(&mut self, is_blocked: bool) {
-        let wanted = self.consensus.leads_with_all_applied()
+        let wanted = self.consensus.is_ready_leader(self.node)
             && self.node.disk.corrupt.is_none()
             && self.node.applied.catalog.source.is_some()
             && !self.node.applied.catalog.paused
@@ -265,10 +264,7 @@ impl IngestHandler<'_> {
             version: facts.version,
             binlog_checksum: facts.binlog_checksum,
             server_uuid: facts.server_uuid,
-            variables: match self.node.applied.cluster_version {
-                Version::FIRST => SourceVariables::default(),
-                _ => facts.variables,
-            },
+            variables: facts.variables,
         };
         let known = self.node.applied.catalog.identity.as_ref() == Some(&identity);
         let begin = begin.map(|purged| Command::Begin { purged });
@@ -348,7 +344,7 @@ impl IngestHandler<'_> {
     fn probe_if_due(&mut self) {
         let is_first = self.ingest.probed_at == Tick(0);
         let due = is_first || self.ingest.probed_at.after_ms(PROBE_INTERVAL_MS) <= self.node.now;
-        if due && self.node.applied.cluster_version >= Version::SECOND {
+        if due {
             self.probe();
         }
     }

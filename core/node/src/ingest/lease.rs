@@ -1,7 +1,6 @@
 //! Claims the source for this cluster, and stands down when another cluster has the better claim.
 
 use kingbus_base::types::NodeId;
-use kingbus_base::version::Version;
 use kingbus_log::state::catalog::{Command, StandDown};
 use kingbus_source::lease::{Claim, LeaseReport, Rival, Standing};
 
@@ -67,13 +66,11 @@ impl IngestHandler<'_> {
         };
         self.ingest.error = Some(self.node.with_source_address(&reason.to_string()));
         self.source_reached();
-        // If the command is dropped or cannot be stored yet, the next attempt finds the rival again.
+        // If the command is dropped, the next attempt finds the rival again.
         self.disconnect(State::Waiting(
             self.node.now.after_ms(RETRY_DUPLICATE_UUID_MS),
         ));
-        if self.node.applied.cluster_version >= Version::THIRD {
-            self.consensus
-                .propose_command(self.node, &Command::StandDown(Some(reason)));
-        }
+        self.consensus
+            .propose_command(self.node, &Command::StandDown(Some(reason)));
     }
 }

@@ -13,7 +13,6 @@
 
 use kingbus_api::facts::SourceFacts;
 use kingbus_base::types::{NodeId, Tick};
-use kingbus_base::version::Version;
 use kingbus_binlog::Flavor;
 use kingbus_source::Failure;
 use kingbus_source::spare::{Gtids, Lockout};
@@ -236,9 +235,7 @@ impl IngestHandler<'_> {
 
     /// Tells a leader that has just failed to connect that this node could.
     fn offer_spare(&mut self) {
-        if let Some(leader) = self.ingest.reachability.leader_in_need(self.node)
-            && self.node.applied.cluster_version >= Version::SIXTH
-        {
+        if let Some(leader) = self.ingest.reachability.leader_in_need(self.node) {
             let message = ControlMessage::HasSpare;
             self.peers
                 .send_control(self.node, self.consensus, self.out, &message, [leader]);

@@ -41,7 +41,7 @@ impl IngestHandler<'_> {
         // The steps of a source switch wait until everything is applied, so acknowledgements must
         // wait too.
         let failover = &self.node.applied.catalog.failover_state;
-        if failover.switch.is_some() || failover.intents.operation.is_some() {
+        if failover.intents.operation.is_some() {
             return;
         }
         while let Some(&(index, _, seq)) = self.ingest.proposed.front() {

@@ -12,7 +12,6 @@
 //! leadership to one that is much closer, because every semi-sync commit pays that latency.
 
 use kingbus_base::types::{Epoch, NodeId, TICK_MS, Tick};
-use kingbus_base::version::Version;
 use serde::Serialize;
 
 use super::{Ingest, IngestHandler};
@@ -125,10 +124,7 @@ impl IngestHandler<'_> {
     pub(crate) fn ask_voters_to_probe(&mut self) {
         let due = |at: Tick| at.after_ms(LOST_MS) <= self.node.now;
         let is_lost = self.ingest.unreachable_since.is_some_and(due);
-        if !is_lost
-            || !due(self.ingest.reachability.asked)
-            || self.node.applied.cluster_version < Version::SECOND
-        {
+        if !is_lost || !due(self.ingest.reachability.asked) {
             return;
         }
         self.ingest.reachability.asked = self.node.now;

@@ -8,7 +8,6 @@
 use kingbus_api::facts::SourceFacts;
 use kingbus_base::injected::{Bug, injected};
 use kingbus_base::invalid::InvalidValue;
-use kingbus_base::version::Version;
 use kingbus_binlog::Flavor;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::applied::Applied;
@@ -59,13 +58,7 @@ impl IngestHandler<'_> {
 
     fn check_flavor(&self, flavor: Flavor) -> Result<(), InvalidValue> {
         let applied = &self.node.applied;
-        flavor.check_stored(applied.file.is_some().then(|| applied.catalog.flavor()))?;
-        if flavor.is_mariadb() && applied.cluster_version < Version::FOURTH {
-            return Err(InvalidValue::new(
-                "MariaDB requires cluster version 4. Upgrade all nodes first",
-            ));
-        }
-        Ok(())
+        flavor.check_stored(applied.file.is_some().then(|| applied.catalog.flavor()))
     }
 
     /// Returns the GTIDs that precede the start of the stored binlog, if they still have to be
@@ -94,10 +87,7 @@ impl IngestHandler<'_> {
     /// operator chose to skip by configuring a start position after them.
     pub(super) fn skipped_gtids(&self, facts: &SourceFacts) -> GtidSet {
         match self.source_start() {
-            Start::After(set)
-                if self.node.applied.file.is_some()
-                    && self.node.applied.cluster_version >= Version::SECOND =>
-            {
+            Start::After(set) if self.node.applied.file.is_some() => {
                 let missing = facts.purged.minus(&self.node.applied.executed);
                 missing.minus(&missing.minus(&set))
             }
@@ -112,10 +102,7 @@ impl IngestHandler<'_> {
         self.check_flavor(facts.flavor())
             .map_err(|error| error.to_string())?;
         match (self.source_start(), &self.node.applied.file) {
-            (_, Some(_)) if self.node.applied.cluster_version >= Version::SECOND => {
-                check_has_all(&self.node.applied.executed, facts)
-            }
-            (_, Some(_)) => check_can_resume(&self.node.applied.executed, facts),
+            (_, Some(_)) => check_has_all(&self.node.applied.executed, facts),
             (Start::After(set), None)
                 if facts.flavor().is_mariadb() && !facts.executed.contains_set(&set) =>
             {
@@ -260,7 +247,7 @@ impl IngestHandler<'_> {
             HistoryMismatch::Unlinked(number) => self.ingest.unlinked_file = Some(number),
             HistoryMismatch::NeverSent(gtids) => {
                 let command = Command::Skip(gtids);
-                if self.node.applied.cluster_version >= Version::SECOND && command.fits() {
+                if command.fits() {
                     // If the proposal is dropped, the next connection detects the same GTIDs.
                     self.consensus.propose_command(self.node, &command);
                 }
@@ -274,9 +261,7 @@ impl IngestHandler<'_> {
             return;
         };
         // Earlier admin commands must be applied first.
-        if self.node.applied.cluster_version < Version::SECOND
-            || !self.consensus.is_all_applied(self.node)
-        {
+        if !self.consensus.is_all_applied(self.node) {
             return;
         }
         let mut command = Command::Refuse(refusal.clone());

@@ -9,6 +9,7 @@ use kingbus_api::search::{FoundTransaction, SearchKey};
 use kingbus_api::status::Status;
 use kingbus_api::timeline::TimelineMessage;
 use kingbus_base::types::{Index, NodeId};
+use kingbus_base::version::Version;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_failover::Request;
 use kingbus_log::RepairCopy;
@@ -178,6 +179,10 @@ pub enum AdminInput {
     ExpectVoters { token: u64, count: u32 },
     /// The alerts about the archive's backups, in place of the earlier ones. There is no response.
     BackupAlerts(Vec<(Kind, String)>),
+    /// Raise the cluster version to the highest that this binary supports, which rules out a rollback.
+    FinalizeUpgrade { token: u64 },
+    /// In a named stream, adopt the version of the default stream. There is no response.
+    AdoptVersion(Version),
 }
 
 /// A response to an admin request, identified by the request's `token`, or a request to the shell.

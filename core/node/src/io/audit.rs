@@ -70,6 +70,9 @@ impl Action {
             AdminInput::ExpectVoters { count, .. } => {
                 (SET, format!("the expected number of voters to {count}"))
             }
+            AdminInput::FinalizeUpgrade { .. } => {
+                (("finalize", "Finalized"), "the upgrade".to_owned())
+            }
             AdminInput::Purge { to, .. } => (PURGE, format!("the binlog before {to}")),
             AdminInput::PurgeBefore { unix_s, .. } => {
                 let time = time::format(unix_s.saturating_mul(1_000_000));
@@ -136,6 +139,7 @@ impl Action {
             | AdminInput::SchemaReport(_)
             | AdminInput::CdcReport(_)
             | AdminInput::Place(..)
+            | AdminInput::AdoptVersion(_)
             | AdminInput::OfferLeadership(_)
             | AdminInput::ArchiveVerified { .. }
             | AdminInput::RepairCopies { .. }

@@ -12,7 +12,6 @@ use kingbus_api::dump::DumpRequest;
 use kingbus_api::dump_errors::DumpError;
 use kingbus_api::facts::{SourceFacts, SourceVariables};
 use kingbus_base::types::{Coordinate, Epoch, NodeId, ReplicaId, Slice, Span};
-use kingbus_base::version::Version;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_failover::{Task, TaskResult};
 pub use kingbus_log::DiskEffect;
@@ -315,8 +314,6 @@ pub enum Effect {
     Serving(Serving),
     /// The known membership. Reported at startup and on every change.
     Members(Members),
-    /// The cluster version. Reported at startup and on every change.
-    ClusterVersion(Version),
     /// The accounts stored in the log. Reported on every change, and at startup if there are any.
     Accounts(AllAccounts),
     /// The node's state has changed. The node does not depend on what the shell does with this.

@@ -12,7 +12,7 @@ use kingbus_log::members::{Member, Members, configured};
 
 const ADVERTISEMENTS_MAX: usize = 64;
 
-/// Follows the address of a node that has moved, which needs cluster version 5.
+/// Follows the address of a node that has moved.
 const MOVED: &str = "\nmoved";
 
 /// The first frame of a connection.

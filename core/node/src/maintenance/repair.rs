@@ -7,7 +7,6 @@
 use kingbus_base::backoff::Backoff;
 use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{Index, NodeId, Tick};
-use kingbus_base::version::Version;
 use kingbus_log::members::MEMBERS_MAX;
 use kingbus_log::{Checked, JOB_ROWS_MAX, Job, RepairCopy, StableLog};
 use serde::Serialize;
@@ -193,9 +192,6 @@ impl MaintenanceHandler<'_> {
             .expect("a repair begins with a check");
         let (first, last) = (checked.first, checked.last);
         match (repair.remaining.pop().flatten(), &checked.file) {
-            (Some(_), _) if self.node.applied.cluster_version < Version::SECOND => {
-                repair.is_answered = false
-            }
             (Some(member), _) => {
                 repair.pending = Some((
                     Some(member),

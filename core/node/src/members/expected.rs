@@ -4,7 +4,6 @@
 
 use kingbus_api::refusal::ErrorCode;
 use kingbus_base::types::NodeId;
-use kingbus_base::version::Version;
 use kingbus_log::members::{Members, VOTERS_MAX};
 use kingbus_log::state::applied::Applied;
 use kingbus_log::state::catalog::Command;
@@ -50,19 +49,14 @@ impl MembershipHandler<'_> {
             .filter(|id| !applied.members.is_voter(*id))
             .count();
         let expected = full_count(applied) - given_up.saturating_sub(added);
-        if applied.cluster_version >= Version::SIXTH
-            && let Some(command) = expectation(applied, expected, after.voters().count())
-        {
+        if let Some(command) = expectation(applied, expected, after.voters().count()) {
             self.consensus.propose_command(self.node, &command);
         }
     }
 }
 
-/// Returns what a recovery, which leaves one voter and raises the cluster to `version`, must store.
-pub(crate) fn after_recovery(applied: &Applied, version: Version) -> Option<Command> {
-    if version.max(applied.cluster_version) < Version::SIXTH {
-        return None;
-    }
+/// Returns what a recovery, which leaves one voter, must store.
+pub(crate) fn after_recovery(applied: &Applied) -> Option<Command> {
     expectation(applied, full_count(applied), 1)
 }
 

@@ -1,6 +1,6 @@
 //! Manages cluster membership: configuration changes, rejoining and the cluster version.
 
-mod cluster_version;
+pub(crate) mod cluster_version;
 pub(crate) mod expected;
 mod placement;
 mod reconfigure;
@@ -13,7 +13,6 @@ use kingbus_base::types::{Index, NodeId, Tick};
 use kingbus_log::members::Role;
 use serde::Serialize;
 
-use self::cluster_version::VersionUpgrade;
 pub use self::placement::check_registry;
 use self::reconfigure::PendingChange;
 use crate::admin::{RequestHandler, Requests};
@@ -48,7 +47,8 @@ pub(crate) struct Membership {
     pending: Option<PendingChange>,
     /// Whether an operator has asked this node to rejoin under a new node ID.
     may_rejoin: bool,
-    version: VersionUpgrade,
+    /// The number of the latest request to finalize the upgrade.
+    finalizing: Option<u64>,
 }
 
 impl Membership {

@@ -5,7 +5,6 @@
 
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_base::types::NodeId;
-use kingbus_base::version::Version;
 use kingbus_log::members::{MemberChange, Members, configured};
 use kingbus_log::state::catalog::{Command, SourceDefinition};
 use kingbus_log::state::streams::{Placement, Registry, Stream};
@@ -16,8 +15,7 @@ impl MembershipHandler<'_> {
     /// Proposes a newer placement, and with the first one the stream's initial source.
     pub(crate) fn adopt(&mut self, placement: Placement, source: Option<Box<SourceDefinition>>) {
         let (node, catalog) = (self.node, &self.node.applied.catalog);
-        if !self.consensus.leads_with_all_applied()
-            || node.applied.cluster_version < Version::FOURTH
+        if !self.consensus.is_ready_leader(self.node)
             || placement.version <= catalog.placement.version
         {
             return;
@@ -55,9 +53,8 @@ impl MembershipHandler<'_> {
     /// Nobody dials them, but a stale one would keep out a new node at that address.
     fn adopt_addresses(&mut self) {
         let applied = &self.node.applied;
-        if applied.cluster_version < Version::FIFTH
-            || applied.members.is_joint()
-            || !self.consensus.leads_with_all_applied()
+        if applied.members.is_joint()
+            || !self.consensus.is_ready_leader(self.node)
             || self.consensus.has_pending_conf_change()
         {
             return;

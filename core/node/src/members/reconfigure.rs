@@ -6,7 +6,6 @@
 
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_base::types::{NodeId, Tick};
-use kingbus_base::version::Version;
 use kingbus_log::members::{MemberChange, Members, MembersError, Reconfiguration, same_conf};
 use serde::Serialize;
 
@@ -46,7 +45,7 @@ impl MembershipHandler<'_> {
         if self.membership.pending.is_some() {
             return Err(MembersError::Running.into());
         }
-        if !self.consensus.leads_with_all_applied() {
+        if !self.consensus.is_ready_leader(self.node) {
             return Err(self.consensus.not_leader_error(self.node));
         }
         if self.node.applied.members.is_empty() || self.consensus.has_pending_conf_change() {
@@ -69,12 +68,6 @@ impl MembershipHandler<'_> {
             ));
         }
         let mut entry = self.node.members().change(changes)?;
-        let has_future = entry.members.future_voters().next().is_some();
-        if has_future && self.node.applied.cluster_version < Version::SECOND {
-            let text = "automatic promotion is not available while a node runs an older version. Add the \
-                        node as a learner and promote it, or upgrade all nodes first";
-            return Err(Refusal::new(ErrorCode::UpgradeRequired, text));
-        }
         entry.members = self
             .peers
             .with_disk_ids(self.node, self.consensus, &entry.members);
@@ -107,10 +100,6 @@ impl MembershipHandler<'_> {
     /// Checks that a quorum of both the old and the new voters is reachable. Otherwise the change
     /// could neither complete nor be rolled back.
     fn check_quorums(&self, members: &Members) -> Result<(), Refusal> {
-        // Nodes send no health reports in the first cluster version.
-        if self.node.applied.cluster_version < Version::SECOND {
-            return Ok(());
-        }
         let voters = members.voters().chain(members.outgoing());
         let (reachable, mut unreachable): (Vec<NodeId>, Vec<NodeId>) = voters.partition(|id| {
             self.health.is_reachable(self.node, *id) || self.consensus.is_active(*id)
@@ -176,27 +165,27 @@ impl MembershipHandler<'_> {
     }
 
     /// Checks that a learner has verified its data, since a new disk may not retain what is written
-    /// to it. Nodes send no health reports in the first cluster version.
+    /// to it.
     fn check_scrubbed(&self, id: NodeId) -> Result<(), Refusal> {
         let is_checked = self
             .health
             .report_of(id)
             .is_some_and(|report| report.checked);
-        match is_checked || self.node.applied.cluster_version < Version::SECOND {
-            true => Ok(()),
-            false => Err(Refusal::new(
-                ErrorCode::NotCaughtUp,
-                format!(
-                    "node {id} is verifying the data that it received; promote it when it has caught up"
-                ),
-            )),
+        if is_checked {
+            return Ok(());
         }
+        Err(Refusal::new(
+            ErrorCode::NotCaughtUp,
+            format!(
+                "node {id} is verifying the data that it received; promote it when it has caught up"
+            ),
+        ))
     }
 
     /// Performs the leader's next step in a membership change, and answers the admin request.
     pub(crate) fn advance(&mut self) {
         self.answer_request();
-        let leads = self.consensus.leads_with_all_applied() && self.node.disk.corrupt.is_none();
+        let leads = self.consensus.is_ready_leader(self.node) && self.node.disk.corrupt.is_none();
         if !leads || self.consensus.has_pending_conf_change() {
             return;
         }

@@ -46,7 +46,7 @@ impl MembershipHandler<'_> {
 
     /// On the leader, sends `ControlMessage::MemberUnreachable` to each unreachable member.
     pub(crate) fn notify_unreachable(&mut self) {
-        if !self.consensus.leads_with_all_applied() {
+        if !self.consensus.is_ready_leader(self.node) {
             return;
         }
         let unreachable = self

@@ -1,7 +1,6 @@
 //! Routes admin requests to the components that execute them.
 
 use kingbus_api::refusal::ErrorCode;
-use kingbus_base::version::Version;
 use kingbus_failover::{Request, Switchover};
 
 use super::Node;
@@ -49,25 +48,19 @@ impl Node {
                 }
             }
             AdminInput::ChangeMembers { token, changes } => {
-                let moves = changes
-                    .iter()
-                    .any(|change| change.updated_address().is_some());
-                if !moves
-                    || self
-                        .failover_handler()
-                        .require_version(token, Version::FIFTH)
-                {
-                    self.execute_or_forward(token, LeaderRequest::ChangeMembers(changes));
-                }
+                self.execute_or_forward(token, LeaderRequest::ChangeMembers(changes))
             }
             AdminInput::ExpectVoters { token, count } => {
-                if self
-                    .failover_handler()
-                    .require_version(token, Version::SIXTH)
-                {
-                    self.membership_handler().expect_voters(token, count);
+                self.membership_handler().expect_voters(token, count)
+            }
+            AdminInput::FinalizeUpgrade { token } => {
+                // A leader with the previous binary would not understand the request.
+                match self.membership_handler().check_finalize() {
+                    Ok(()) => self.execute_or_forward(token, LeaderRequest::FinalizeUpgrade),
+                    Err(refusal) => self.request_handler().answer(token, Some(refusal)),
                 }
             }
+            AdminInput::AdoptVersion(version) => self.membership_handler().adopt_version(version),
             AdminInput::Purge { token, to } => {
                 self.execute_or_forward(token, LeaderRequest::Purge(to))
             }
@@ -75,12 +68,7 @@ impl Node {
                 self.execute_or_forward(token, LeaderRequest::TransferLeadership)
             }
             AdminInput::TransferLeadershipTo { token, to } => {
-                if self
-                    .failover_handler()
-                    .require_version(token, Version::THIRD)
-                {
-                    self.execute_or_forward(token, LeaderRequest::TransferLeadershipTo(to));
-                }
+                self.execute_or_forward(token, LeaderRequest::TransferLeadershipTo(to))
             }
             AdminInput::StepDown { token } => {
                 // Recovery at the next start tolerates corruption that precedes a checkpoint and a
@@ -98,12 +86,7 @@ impl Node {
                 .receive_repair_copies(None, first, repair_copies),
             AdminInput::Rejoin { token } => self.membership_handler().request_rejoin(token),
             AdminInput::ForgetReplica { token, server_id } => {
-                let request = LeaderRequest::ForgetReplica(server_id);
-                // Before version 3 the leader may not know the request, and shares no roster.
-                match self.state.applied.cluster_version >= Version::THIRD {
-                    true => self.execute_or_forward(token, request),
-                    false => self.execute_on_leader(token, request),
-                }
+                self.execute_or_forward(token, LeaderRequest::ForgetReplica(server_id))
             }
             AdminInput::Configured { limits, options } => {
                 (self.state.config.limits, self.state.config.options) = (limits, options);
@@ -174,17 +157,7 @@ impl Node {
                 }) => {
                     self.execute_or_forward(token, LeaderRequest::SwitchSource(to));
                 }
-                request => {
-                    let version = match request {
-                        Request::Switchover(_) | Request::SkipHook => Version::THIRD,
-                        Request::Test(_) | Request::Cancel => Version::FOURTH,
-                        Request::Admit(..) if self.consensus.is_leader() => Version::FIRST,
-                        Request::Admit(..) => Version::SIXTH,
-                    };
-                    if self.failover_handler().require_version(token, version) {
-                        self.execute_or_forward(token, LeaderRequest::Failover(request));
-                    }
-                }
+                request => self.execute_or_forward(token, LeaderRequest::Failover(request)),
             },
         }
     }
@@ -212,6 +185,7 @@ impl Node {
             LeaderRequest::ChangeMembers(changes) => {
                 self.membership_handler().request_change(token, &changes)
             }
+            LeaderRequest::FinalizeUpgrade => self.membership_handler().finalize(token),
             LeaderRequest::ForgetReplica(server_id) => self.forget_replica(token, server_id),
             LeaderRequest::Purge(to) => {
                 let index_error = self.maintenance.index_error(&self.replication);
@@ -240,7 +214,7 @@ impl Node {
     }
 
     fn forget_replica(&mut self, token: u64, server_id: u32) {
-        if self.state.applied.cluster_version >= Version::THIRD && !self.consensus.is_leader() {
+        if !self.consensus.is_leader() {
             let text = "No leader is available to forget the replica. Try again.";
             return self
                 .request_handler()

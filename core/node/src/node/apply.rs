@@ -91,7 +91,6 @@ impl Node {
 
     /// Answers the request that proposed a command, and notifies the components that it concerns.
     fn command_applied(&mut self, command: &Command) {
-        self.failover.command_applied(command);
         let is_configured = match command {
             Command::Cdc { change, .. } => matches!(**change, CdcChange::SetQueryServer(_)),
             _ => matches!(
@@ -141,7 +140,7 @@ impl Node {
                 *number,
                 change,
             ),
-            Command::SetClusterVersion(_) => self.membership.version_raised(),
+            Command::SetClusterVersion(_) => self.membership_handler().version_raised(),
             Command::Refuse(_)
             | Command::SetIntents(_)
             | Command::StandDown(_)

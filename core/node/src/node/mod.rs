@@ -188,7 +188,9 @@ impl Node {
             self.ingest_handler().retry_now();
         }
         // These timeouts are independent of each other and of the rest.
-        self.ingest_handler().maintain_spares();
+        if !self.state.applied.is_upgrading() {
+            self.ingest_handler().maintain_spares();
+        }
         self.replication_handler().expire_snapshots();
         self.request_handler().expire();
         self.search_handler().expire();
@@ -202,7 +204,7 @@ impl Node {
             self.ingest_handler().probe_early();
         }
         // Retention must not rely on what followers reported while this node led earlier.
-        if !self.consensus.leads_with_all_applied() || self.state.disk.corrupt.is_some() {
+        if !self.consensus.is_ready_leader(&self.state) || self.state.disk.corrupt.is_some() {
             self.peers.forget_needs();
         }
         self.retention_handler().tick();
@@ -275,11 +277,9 @@ impl Node {
             self.replication.forget_former_members(&self.state);
         }
         self.membership_handler().advance();
-        // Before `Serving` below, so that the shell has both when it admits the first client.
-        self.membership.publish_version(&self.state, &mut self.out);
+        // Before `Serving` below, so that the shell has them when it admits the first client.
         self.accounts.publish(&self.state, &mut self.out);
-        // After the membership step: a pending change may add a node with an older binary.
-        self.membership_handler().raise_version();
+        self.membership_handler().upgrade_log();
         // After the first `replicate`, which has sent the vote for the new leader if it could.
         self.transfer_handler().answer();
         // Writes and sends what the steps above have proposed.
@@ -322,7 +322,7 @@ impl Node {
                 .map(|(_, text)| text),
             identity_mismatch: self.peers.identity_mismatch(&self.state),
             schema_history_due: self.state.is_schema_history_old()
-                && self.consensus.leads_with_all_applied(),
+                && self.consensus.is_ready_leader(&self.state),
             source_state: self.ingest.source_state(&self.state, &self.consensus),
             source_error: self.ingest.source_error(&self.state, &self.consensus),
             semi_sync: self.ingest.semi_sync(),

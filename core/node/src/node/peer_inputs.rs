@@ -7,7 +7,7 @@ use kingbus_base::version::Version;
 
 use super::Node;
 use crate::consensus::envelope::Envelope;
-use crate::health::apply_trailer;
+use crate::health::trailer;
 use crate::io::{Effect, Event};
 use crate::peers::Rejection;
 use crate::peers::control_message::ControlMessage;
@@ -16,6 +16,10 @@ impl Node {
     pub(super) fn peer_message(&mut self, envelope: Envelope) {
         if envelope.to != self.state.config.id {
             return;
+        }
+        if envelope.supported_version < Version::MINIMUM {
+            // Its vote must not elect a leader, which raises the version without asking.
+            return self.peers.record_version(&self.state, &envelope);
         }
         self.peers.record_founder(&self.state, &envelope);
         if envelope.is_control_message() {
@@ -85,9 +89,6 @@ impl Node {
     }
 
     pub(super) fn send_to_timeline(&mut self, to: Option<NodeId>, message: TimelineMessage) {
-        if self.state.applied.cluster_version < Version::THIRD {
-            return;
-        }
         let members = self.state.members().iter().map(|member| member.id);
         let to = members.filter(|id| *id != self.state.config.id && to.is_none_or(|to| to == *id));
         let message = ControlMessage::Timeline(message);
@@ -102,7 +103,8 @@ impl Node {
         {
             return;
         }
-        let Some((message, trailer)) = ControlMessage::decode(envelope) else {
+        self.peers.record_version(&self.state, envelope);
+        let Some((message, rest)) = ControlMessage::decode(envelope) else {
             return;
         };
         let from = envelope.from;
@@ -111,7 +113,7 @@ impl Node {
                 if report.role == NodeRole::Learner && self.reject_removed_node(envelope) {
                     return;
                 }
-                apply_trailer(&mut report, trailer);
+                trailer::apply(&mut report, rest);
                 if let Some(source) = &report.source
                     && self.consensus.leader() == Some(from)
                     && report.term == self.consensus.term()
@@ -137,9 +139,9 @@ impl Node {
                 self.membership_handler().handle_disk_replaced(from, member)
             }
             // A leader that has removed itself still reports the result.
-            ControlMessage::ForwardResult { number, refused } => self
-                .request_handler()
-                .forward_result(number, refused, trailer),
+            ControlMessage::ForwardResult { number, refused } => {
+                self.request_handler().forward_result(number, refused, rest)
+            }
             // The remaining kinds are accepted only from members.
             _ if self.state.members().get(from).is_none() => {}
             ControlMessage::Forward { number, request } => {

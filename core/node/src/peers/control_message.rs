@@ -33,7 +33,7 @@ use crate::state::{Effects, NodeState};
 /// A control message between two nodes.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum ControlMessage {
-    /// The sender's health report. The complete failover status may follow it.
+    /// The sender's health report. A [trailer](crate::health::trailer) follows it.
     Report(Box<Report>, Ping),
     /// An admin request forwarded to the leader.
     Forward {
@@ -78,18 +78,17 @@ pub(crate) enum ControlMessage {
     Timeline(TimelineMessage),
     /// The report of the leader's schema tracker.
     Schema(Box<SchemaReport>),
-    /// The sender follows the receiver, but cannot respond until the term is on its disk. A new member
-    /// does not know the cluster version yet, so this is sent at any version. Older binaries ignore it.
+    /// The sender follows the receiver, but cannot respond until the term is on its disk.
     AwaitingDisk,
     /// The leader's report on the query server or the sinks.
     Cdc(CdcReport),
-    /// Asks where the receiver's log ends, for the read barrier with this number. Since version 5.
+    /// Asks where the receiver's log ends, for the read barrier with this number.
     RequestLogEnd(u64),
     /// Reply to `RequestLogEnd`.
     LogEnd(u64, EntryId),
-    /// Reply to `TryReach`: a spare connection works, and the lease is free. Since version 6.
+    /// Reply to `TryReach`: a spare connection works, and the lease is free.
     HasSpare,
-    /// The sender's settings that must be the same on all nodes. Since version 6.
+    /// The sender's settings that must be the same on all nodes.
     Settings(Settings),
 }
 

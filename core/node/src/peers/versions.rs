@@ -7,9 +7,11 @@ use kingbus_base::version::{Unreadable, Version};
 use serde::Serialize;
 
 use super::Peers;
-use crate::config::CONTACT_LOST_MS;
 use crate::consensus::envelope::Envelope;
 use crate::state::NodeState;
+
+/// Followers report to each other only once per second.
+const REPORTED_MS_MAX: u64 = 2_500;
 
 /// The versions that the members support.
 #[derive(Debug, Default, Serialize)]
@@ -33,12 +35,12 @@ impl Peers {
         }
     }
 
-    /// Whether a member has recently reported that it supports `version`. One that is offline now
-    /// may come back with its previous binary.
-    pub(crate) fn supports_now(&self, node: &NodeState, id: NodeId, version: Version) -> bool {
-        self.versions.known.get(&id).is_some_and(|(supported, at)| {
-            *supported >= version && at.after_ms(CONTACT_LOST_MS) >= node.now
-        })
+    /// Whether a member's version is current. One that is offline now may come back with its previous
+    /// binary.
+    pub(crate) fn has_reported_version(&self, node: &NodeState, id: NodeId) -> bool {
+        let reported = self.versions.known.get(&id);
+        id == node.config.id
+            || reported.is_some_and(|(_, at)| at.after_ms(REPORTED_MS_MAX) >= node.now)
     }
 
     pub(crate) fn record_version(&mut self, node: &NodeState, envelope: &Envelope) {

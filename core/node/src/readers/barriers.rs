@@ -10,7 +10,6 @@ use std::collections::BTreeMap;
 use kingbus_api::refusal::ErrorCode;
 use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{NodeId, Tick};
-use kingbus_base::version::Version;
 use serde::Serialize;
 
 use super::freshness::Freshness;
@@ -103,8 +102,7 @@ impl BarrierHandler<'_> {
 
     /// Whether the other nodes cannot be asked, so that only this node's binlog counts.
     fn is_local(&self) -> bool {
-        self.node.applied.cluster_version < Version::FIFTH
-            || self.node.config.options.serves_alone && self.consensus.leader().is_none()
+        self.node.config.options.serves_alone && self.consensus.leader().is_none()
             || injected(Bug::BarrierIsLocal)
     }
 

@@ -199,6 +199,13 @@ impl ServingHandler<'_> {
                     .to_owned(),
             );
         }
+        if self.node.applied.is_upgrading() {
+            return Some(
+                "its data is from a version before 1.2, and is upgraded once a quorum of the nodes runs 1.2 \
+                 or later"
+                    .to_owned(),
+            );
+        }
         if self.node.applied.index < self.node.applied.first() {
             return Some("this node is still joining the cluster and has no binlog yet".to_owned());
         }

@@ -151,7 +151,7 @@ pub(crate) struct RetentionHandler<'a> {
 impl RetentionHandler<'_> {
     /// Periodically checks whether a retention limit is exceeded.
     pub(crate) fn tick(&mut self) {
-        if !self.consensus.leads_with_all_applied() || self.node.disk.corrupt.is_some() {
+        if !self.consensus.is_ready_leader(self.node) || self.node.disk.corrupt.is_some() {
             self.retention.led_since = self.node.now;
             self.abort_search(
                 ErrorCode::NotLeader,
@@ -228,7 +228,7 @@ impl RetentionHandler<'_> {
         name: String,
         index_error: Option<String>,
     ) {
-        if self.consensus.leads_with_all_applied()
+        if self.consensus.is_ready_leader(self.node)
             && self.node.applied.first_file.as_ref() == Some(&name)
         {
             return self.request_handler().answer_done(token);
@@ -254,7 +254,7 @@ impl RetentionHandler<'_> {
 
     /// Starts a purge for an admin request. `index_error` says why the index is unavailable, if it is.
     fn begin_purge(&mut self, token: u64, request: PurgeRequest, index_error: Option<String>) {
-        if !self.consensus.leads_with_all_applied() {
+        if !self.consensus.is_ready_leader(self.node) {
             let refusal = self.consensus.not_leader_error(self.node);
             return self.request_handler().answer(token, Some(refusal));
         }

@@ -5,8 +5,10 @@ use kingbus_api::input::size;
 use kingbus_api::retention::QUOTA_WARNING_PERCENT;
 use kingbus_api::states::{NodeRole, SourceState};
 use kingbus_base::checksum::crc32c;
+use kingbus_base::version::Version;
 
 use super::Reporter;
+use crate::members::cluster_version::{older_members, overdue_upgrade};
 use crate::members::expected;
 
 /// Maximum number of alerts about replicas.
@@ -95,7 +97,15 @@ impl Reporter<'_> {
         if let Some(text) = self.health.archive_corruption() {
             add(Kind::ArchiveCorrupt, text.to_owned());
         }
-        if corrupt.is_none() && self.consensus.leads_with_all_applied() {
+        let unsupported = older_members(self.node, self.peers, Version::MINIMUM);
+        if let Some(older) = &unsupported {
+            let text = format!(
+                "Node {older} runs a version before 1.2, which this one does not work with. Upgrade all \
+                 nodes to 1.2 first"
+            );
+            add(Kind::OlderVersion, text);
+        }
+        if corrupt.is_none() && self.consensus.is_ready_leader(self.node) {
             for (kind, text) in self.source_alerts() {
                 add(kind, text);
             }
@@ -105,8 +115,14 @@ impl Reporter<'_> {
             if let Some(text) = expected::alert_text(self.node) {
                 add(Kind::VotersMissing, text);
             }
-            if let Some(text) = self.older_members() {
-                add(Kind::OlderVersion, text);
+            let version = self.node.config.supported_version;
+            if let Some(older) = older_members(self.node, self.peers, version) {
+                if unsupported.is_none() {
+                    let text = format!("An older kingbus version is running on node {older}");
+                    add(Kind::OlderVersion, text);
+                }
+            } else if let Some(text) = overdue_upgrade(self.node) {
+                add(Kind::UpgradePending, text);
             }
             if let Some(text) = self.health.settings_mismatch(self.node) {
                 add(Kind::ConfigMismatch, text);
@@ -213,21 +229,6 @@ impl Reporter<'_> {
             format!(
                 "The stored address of node {} is {}, but its own cluster.nodes has another one",
                 own.id, own.address
-            )
-        })
-    }
-
-    fn older_members(&self) -> Option<String> {
-        let supported_version = self.node.config.supported_version;
-        let older = self.node.members().iter().filter(|member| {
-            let known = self.peers.supported_version(self.node, member.id);
-            known.is_some_and(|known| known < supported_version)
-        });
-        let older: Vec<String> = older.map(|member| member.id.to_string()).collect();
-        (!older.is_empty()).then(|| {
-            format!(
-                "An older kingbus version is running on node {}",
-                older.join(", ")
             )
         })
     }

@@ -56,7 +56,7 @@ impl Reporter<'_> {
                 .is_some_and(|at| node.ms_since(at) <= CONTACT_LOST_MS),
             is_wiped: self.peers.is_own_disk_wiped(),
             is_stable_leader: is_leader
-                && consensus.leads_with_all_applied()
+                && consensus.is_ready_leader(node)
                 && !consensus.has_pending_conf_change()
                 && !members.is_joint()
                 && self.membership.is_change_known_to_quorum(node, consensus),

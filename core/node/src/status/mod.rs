@@ -178,7 +178,8 @@ impl Reporter<'_> {
             ..self.failover.status(self.node, self.ingest)
         });
         // Scripts send writes to the source that the status shows, so it changes once that works.
-        let promotion = self.failover.intents(self.node).promotion.as_ref();
+        let intents = &self.node.applied.catalog.failover_state.intents;
+        let promotion = intents.promotion.as_ref();
         if let Some(origin) = promotion
             .filter(|one| one.stage < Stage::Finishing)
             .and_then(|one| one.origin.as_ref())
@@ -199,7 +200,13 @@ impl Reporter<'_> {
         let is_blocked = catalog.failover_state.blocks_writes()
             || catalog.distrusts_source()
             || catalog.stood_down.is_some()
-            || self.failover.intents(self.node).blocks_writes();
+            || self
+                .node
+                .applied
+                .catalog
+                .failover_state
+                .intents
+                .blocks_writes();
         if !is_fresh || is_blocked || self.node.disk.corrupt.is_some() {
             return None;
         }

@@ -5,4 +5,4 @@ mod readiness;
 mod reports;
 mod retries;
 mod topology;
-mod version2;
+mod upgrade;

@@ -1,15 +1,11 @@
-//! Tests that a leader's health report carries the failover status, and that older binaries can read it.
+//! Tests that a leader's health report carries the failover status, and that its layout stays the same.
 
-use kingbus_api::alert::Kind;
 use kingbus_api::failover::{CheckCode, FailoverStatus};
 use kingbus_base::version::Version;
 use kingbus_log::state::failover_state::{FailoverChange, Policy};
 use serde::Deserialize;
 
 use super::topology::{DB1, DB2, Topology};
-
-/// The number of alert kinds that a binary of version 2 can decode.
-const V2_KINDS: u32 = 24;
 
 /// The health report in the layout of release 296c620, the last with cluster version 2. Postcard encodes
 /// a struct like a tuple of its fields.
@@ -21,7 +17,7 @@ struct V2Report {
     source: Option<V2Source>,
     _replicas: Vec<()>,
     /// Kind, node, age and text.
-    alerts: Vec<(u32, u64, u64, String)>,
+    _alerts: Vec<(u32, u64, u64, String)>,
     _ping: (u32, u64),
     _echoes: Vec<(u64, u32, u64, u64)>,
 }
@@ -82,7 +78,7 @@ fn latest_report(topology: &Topology) -> (V2Report, Vec<u8>) {
 
 #[test]
 fn report_has_the_layout_of_version_2_and_then_the_complete_status() {
-    for version in [Version::SECOND, Version::THIRD] {
+    for version in [Version::MINIMUM, Version::LAST] {
         let mut topology = blocked(version);
         let (status, (report, trailer)) = (topology.failover_status(), latest_report(&topology));
         let complete = postcard::take_from_bytes::<Option<FailoverStatus>>(&trailer);
@@ -118,7 +114,7 @@ fn report_has_the_layout_of_version_2_and_then_the_complete_status() {
 
 #[test]
 fn follower_sees_the_blockers() {
-    for version in [Version::SECOND, Version::THIRD] {
+    for version in [Version::MINIMUM, Version::LAST] {
         let mut topology = blocked(version);
         let nodes = topology.cluster.status(topology.follower()).nodes;
         let leader = nodes.into_iter().find(|one| one.node == topology.leader);
@@ -130,31 +126,5 @@ fn follower_sees_the_blockers() {
             CheckCode::OfflineMode
         );
         assert_eq!(reported, topology.failover_status());
-    }
-}
-
-#[test]
-fn alert_of_version_3_is_not_sent_at_version_2() {
-    for (version, is_sent) in [(Version::SECOND, false), (Version::THIRD, true)] {
-        let mut topology = blocked(version);
-        let (report, _) = latest_report(&topology);
-        assert_eq!(
-            report.alerts.iter().any(|(kind, ..)| *kind >= V2_KINDS),
-            is_sent
-        );
-        let shown = [topology.leader, topology.follower()].map(|node| {
-            let alerts = topology.cluster.status(node).alerts;
-            alerts
-                .iter()
-                .any(|alert| alert.name == Kind::NoUsableCandidate.name())
-        });
-        assert_eq!(shown, [true, is_sent]);
-    }
-    for (number, kind) in (0..).zip(Kind::ALL) {
-        assert_eq!(
-            kind.version() <= Version::SECOND,
-            number < V2_KINDS,
-            "{kind:?}"
-        );
     }
 }

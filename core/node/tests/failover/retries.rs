@@ -17,7 +17,7 @@ fn source_that_is_configured_again_during_a_switchover_becomes_writable() {
 
 /// Calls `interrupt` when a switchover has fenced the source. The first nine attempts to undo that fail.
 fn unfences_after(interrupt: fn(&mut Topology)) {
-    for version in [Version::SECOND, Version::THIRD] {
+    for version in [Version::MINIMUM, Version::LAST] {
         let mut topology = Topology::new(version);
         topology.switch_until_fenced();
         let source = topology.server(DB1);

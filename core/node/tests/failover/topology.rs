@@ -23,7 +23,7 @@ use crate::support::{member, upstream};
 pub(crate) const DB1: &str = "db1";
 pub(crate) const DB2: &str = "db2";
 
-/// The node that holds the cluster at version 2.
+/// The node that runs the previous binary if the cluster is not at the latest version.
 pub(crate) const OLD_NODE: u64 = 3;
 
 /// A MySQL 8.4 server whose only transaction is the proof of its promotion.

@@ -38,5 +38,7 @@ pub(crate) fn config(members: Members) -> Config {
         limits: Default::default(),
         options: Default::default(),
         supported_version: kingbus_base::version::Version::LAST,
+        is_named_stream: false,
+        upgraded_unix_s: None,
     }
 }

@@ -18,6 +18,8 @@ use kingbus_node::{Config, Node};
 
 use crate::support::member;
 
+pub(crate) const UPGRADED_UNIX_S: u64 = 1_800_000_000;
+
 /// A node, its segments and its admin replies.
 pub(crate) struct Machine {
     pub node: Node,
@@ -32,6 +34,8 @@ pub(crate) struct Machine {
     pub syncs: u64,
     /// Set while its disk is stalled: the last pending write.
     pub unanswered: Option<u64>,
+    /// Replaces the supported version in its messages, as if it ran another binary.
+    pub claimed_version: Option<Version>,
 }
 
 #[derive(Default)]
@@ -40,6 +44,7 @@ pub(crate) struct Cluster {
     pub starts: u32,
     /// A node with an older binary, and the highest version that it supports.
     pub old_binary: Option<(u64, Version)>,
+    pub is_named_stream: bool,
     pub seed: u64,
     pub ticks: u64,
     /// Message latency in ticks. `on_the_way` has the messages in flight, with arrival tick and
@@ -75,6 +80,8 @@ impl Cluster {
             seed: self.seed,
             opening: self.starts,
             recent_rows_max: 4_096,
+            is_named_stream: self.is_named_stream,
+            upgraded_unix_s: Some(UPGRADED_UNIX_S),
             ..member::config(members)
         };
         config.options.rejoins = rejoins;
@@ -90,6 +97,7 @@ impl Cluster {
             control_messages: Vec::new(),
             syncs: 0,
             unanswered: None,
+            claimed_version: None,
         };
         self.machines.insert(id, machine);
     }
@@ -219,11 +227,13 @@ impl Machine {
             Effect::Disk(DiskEffect::Job(job)) => {
                 Some((id, Input::Disk(DiskInput::Done(on_a_sound_disk(job.0)))))
             }
-            Effect::Peer(envelope) => {
+            Effect::Peer(mut envelope) => {
                 if envelope.is_control_message() {
                     self.control_messages
                         .push(envelope.message.context.to_vec());
                 }
+                envelope.supported_version =
+                    self.claimed_version.unwrap_or(envelope.supported_version);
                 let (to, frame) = (envelope.to.0, envelope.into_frame());
                 let mut bytes = BytesMut::from(frame.head);
                 for body in &frame.bodies {

@@ -3,8 +3,6 @@
 mod keys;
 mod types;
 
-use kingbus_base::version::Version;
-
 use super::statement::sql_mode::NO_ENGINE_SUBSTITUTION;
 use super::{Ddl, Definition, History, Name, Statement};
 
@@ -259,22 +257,17 @@ fn account_statements_are_recognized() {
 }
 
 #[test]
-fn first_form_is_written_below_cluster_version_3_and_can_be_continued() {
+fn first_forms_are_read_and_can_be_continued() {
     let mut history = History::default();
     follow(&mut history, "CREATE TABLE t (a INT UNSIGNED KEY)");
-    let [first, second] =
-        [Version::THIRD, Version::FOURTH].map(|version| history.encode(version).expect("small"));
-    let decoded = History::decode(&second).expect("the second form");
     let mut expected = table(&history).expect("known");
     expected.set_defaults(None);
-    assert_eq!(table(&decoded), Some(expected));
-    assert_eq!(decoded.encode(Version::FOURTH), Some(second));
+    assert_eq!(table(&history.reloaded(2)), Some(expected));
     let released = b"\x01\0\0\0\x01\x01d\x01t\x01\x01\x02\x01\x01a\0\x04\x01\0\0\x01\0\0";
-    assert_eq!(
-        (first[0], zstd::decode_all(&first[1..]).expect("zstd")),
-        (1, released.to_vec())
-    );
-    let mut history = History::decode(&first).expect("the first form");
+    let packed = zstd::encode_all(&released[..], 0).expect("zstd");
+    let decoded = History::decode(&[&[1], &packed[..]].concat()).expect("the first form");
+    assert_eq!(decoded, history.reloaded(1));
+    let mut history = decoded;
     follow(&mut history, "ALTER TABLE t ADD b INT FIRST");
     assert_eq!(outline(table(&history)), "b a (a)");
     assert_eq!(table(&history).expect("known").columns[1].column_type, None);

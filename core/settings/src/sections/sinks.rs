@@ -30,7 +30,7 @@ pub(super) fn stored(state: &State<'_>) -> Result<Vec<(Section, Values)>, Invali
 
 pub(super) fn resolve(edit: &Edit<'_>) -> Result<Resolved, InvalidValue> {
     let mut wanted = parse(&edit.merged)?;
-    initialize(&mut wanted, edit.state.cluster_version);
+    initialize(&mut wanted);
     let Some(stored) = edit.stored else {
         return create(edit, &wanted);
     };

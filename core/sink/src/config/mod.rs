@@ -11,7 +11,6 @@ use std::sync::Arc;
 
 use kingbus_api::sink_settings::{Destination, Kind, SETTINGS, Secrecy, SinkSettings};
 use kingbus_base::invalid::InvalidValue;
-use kingbus_base::version::Version;
 use kingbus_cdc::StreamOptions;
 use kingbus_cdc::resume::LinePosition;
 use kingbus_cdc::snapshot::SnapshotOptions;
@@ -147,19 +146,6 @@ impl fmt::Debug for Config {
     }
 }
 
-/// Returns the cluster version from which every node can read these settings.
-pub fn required_version(settings: &SinkSettings) -> Version {
-    let has_rules = settings
-        .on_stale
-        .as_ref()
-        .is_some_and(|text| text.contains(['=', ',']));
-    settings
-        .given()
-        .map(|key| key.version)
-        .chain(has_rules.then_some(Version::SIXTH))
-        .fold(Version::FOURTH, Version::max)
-}
-
 /// Returns the settings that may be shown. Headers keep their names, and the URL becomes `destination`.
 pub fn without_secrets(settings: &SinkSettings, destination: &str) -> SinkSettings {
     let mut public = given(settings);
@@ -181,19 +167,16 @@ pub fn without_secrets(settings: &SinkSettings, destination: &str) -> SinkSettin
 }
 
 /// Applies the defaults that would change the records of an existing sink.
-pub fn initialize(settings: &mut SinkSettings, cluster_version: Version) {
-    if settings.kafka.is_some() && cluster_version >= Version::FIFTH {
+pub fn initialize(settings: &mut SinkSettings) {
+    if settings.kafka.is_some() {
         settings
             .table_in_key
             .get_or_insert_with(|| "auto".to_owned());
     }
-    if settings.kafka.is_some()
-        && settings.markers != Some(true)
-        && cluster_version >= Version::SIXTH
-    {
+    if settings.kafka.is_some() && settings.markers != Some(true) {
         settings.repair.get_or_insert_with(|| "compare".to_owned());
     }
-    if is_avro(settings) && settings.kafka.is_some() && cluster_version >= Version::SIXTH {
+    if is_avro(settings) && settings.kafka.is_some() {
         settings
             .avro_names
             .get_or_insert_with(|| "standard".to_owned());

@@ -154,7 +154,7 @@ impl Epoch {
         }
         match &mut self.phase {
             Phase::Open(pipeline) if self.end.is_none() => {
-                pipeline.send(&self.claimed, &mut self.lease, now_ms, activity);
+                pipeline.send(&mut self.lease, now_ms, activity);
                 pipeline.repair(&self.claimed, repairs, now_ms, activity);
                 let has_records = pipeline.has_records(now_ms);
                 self.renew(has_records, now_ms, activity);
@@ -219,7 +219,6 @@ impl Epoch {
                     epoch: self.claimed.sink.epoch,
                 },
                 acknowledged,
-                cluster_version: self.claimed.cluster_version,
             })));
     }
 

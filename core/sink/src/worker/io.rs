@@ -7,7 +7,6 @@ use bytes::Bytes;
 use kingbus_api::refusal::Refusal;
 use kingbus_api::stream_position::{Job, StreamPosition};
 use kingbus_base::types::{Index, NodeId};
-use kingbus_base::version::Version;
 use kingbus_binlog::scn::Scn;
 use kingbus_cdc::event::Event;
 use kingbus_log::state::catalog::Catalog;
@@ -94,7 +93,6 @@ pub struct Assignment {
     /// The patterns that snapshot requests have added to its tables.
     pub added_tables: BTreeSet<String>,
     pub folds_case: Option<bool>,
-    pub cluster_version: Version,
 }
 
 /// A change of the sink that still needs the [`Checkpoint`] of its position.
@@ -102,7 +100,6 @@ pub struct Assignment {
 pub struct Proposal {
     pub(super) step: Step,
     pub(super) acknowledged: Acknowledged,
-    pub(super) cluster_version: Version,
 }
 
 #[derive(Clone, Debug)]
@@ -124,7 +121,7 @@ pub(super) enum Step {
 }
 
 impl Assignment {
-    pub fn of(catalog: &Catalog, name: &str, cluster_version: Version) -> Option<Box<Assignment>> {
+    pub fn of(catalog: &Catalog, name: &str) -> Option<Box<Assignment>> {
         let consumer = catalog.cdc.consumers.get(name)?;
         Some(Box::new(Assignment {
             sink: catalog.cdc.sinks.get(name)?.clone(),
@@ -141,7 +138,6 @@ impl Assignment {
                 .identity
                 .as_ref()
                 .and_then(|source| SourceTraits::of(&source.variables).folds_case),
-            cluster_version,
         }))
     }
 
@@ -176,7 +172,7 @@ impl Assignment {
         self.delivery.sink_id.unwrap_or_else(|| self.sink.draw_id())
     }
 
-    /// Returns a number that is higher in each epoch, also before cluster version 5.
+    /// Returns a number that is higher in each epoch.
     pub fn sequence(&self) -> u64 {
         self.delivery.sequence.max(self.sink.epoch.0)
     }
@@ -206,6 +202,6 @@ impl Proposal {
             delivery,
             ..SinkUpdate::default()
         };
-        CdcChange::of_sink(name, update, self.cluster_version)
+        CdcChange::UpdateSink(name.to_owned(), update)
     }
 }

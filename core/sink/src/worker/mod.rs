@@ -173,11 +173,9 @@ impl Worker {
             epoch: sink.epoch,
             node: self.node,
         };
-        self.activity.outputs.push_back(Output::Propose(proposal(
-            step,
-            observed.position.clone(),
-            observed,
-        )));
+        self.activity
+            .outputs
+            .push_back(Output::Propose(proposal(step, observed.position.clone())));
         State::Claiming(observed.clone())
     }
 
@@ -251,11 +249,7 @@ impl Worker {
                     .push(DeliveryChange::SetObstacle(obstacle));
                 let epoch = claimed.sink.epoch;
                 let step = Step::Release { epoch, failure };
-                let proposal = Proposal {
-                    step,
-                    acknowledged,
-                    cluster_version: claimed.cluster_version,
-                };
+                let proposal = Proposal { step, acknowledged };
                 self.activity
                     .outputs
                     .push_back(Output::Propose(Box::new(proposal)));
@@ -272,7 +266,6 @@ impl Worker {
                             reset: claimed.sink.reset,
                         },
                         position,
-                        &claimed,
                     ),
                     next_ms: Some(now_ms + TRANSIT_MS_MAX),
                     started_ms: now_ms,
@@ -331,11 +324,10 @@ impl Worker {
     }
 }
 
-fn proposal(step: Step, position: StreamPosition, sink: &Assignment) -> Box<Proposal> {
+fn proposal(step: Step, position: StreamPosition) -> Box<Proposal> {
     Box::new(Proposal {
         step,
         acknowledged: Acknowledged::at(position),
-        cluster_version: sink.cluster_version,
     })
 }
 

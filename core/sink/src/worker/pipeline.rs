@@ -226,17 +226,11 @@ impl Pipeline {
         Ok(())
     }
 
-    pub(super) fn send(
-        &mut self,
-        stored: &Assignment,
-        lease: &mut Lease,
-        now_ms: u64,
-        activity: &mut Activity,
-    ) {
+    pub(super) fn send(&mut self, lease: &mut Lease, now_ms: u64, activity: &mut Activity) {
         if lease.is_sending() || self.intake.reads().read_back.is_calling() {
             return;
         }
-        self.producer.fence_if_due(stored, now_ms, activity);
+        self.producer.fence_if_due(now_ms, activity);
         // Fencing has ended the transactions of earlier producers.
         if self.outbox.is_empty() && self.producer.is_ready() {
             activity
@@ -260,8 +254,7 @@ impl Pipeline {
             for advance in self.outbox.batch_advances() {
                 reached.advance(advance.clone());
             }
-            batch.position_record =
-                Some(self.producer.position_record(reached, stored, &self.config));
+            batch.position_record = Some(self.producer.position_record(reached, &self.config));
         }
         activity.outputs.push_back(Output::Send(batch));
     }

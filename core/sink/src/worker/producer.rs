@@ -7,7 +7,6 @@
 use bytes::Bytes;
 use kingbus_base::backoff::Backoff;
 use kingbus_base::injected::{Bug, injected};
-use kingbus_base::version::Version;
 use kingbus_log::state::delivery::{CommitId, DeliveryChange, Fencing};
 use tracing::debug;
 
@@ -59,9 +58,6 @@ impl Producer {
         if producer.guarantee == Guarantee::Unfenced {
             producer.state = State::Unfenced { retry_ms: None };
             producer.set_fencing(Fencing::Untried, lease);
-        } else if claimed.cluster_version < Version::FIFTH {
-            // An older node could take over, and would not fence this one.
-            producer.state = State::Unfenced { retry_ms: Some(0) };
         }
         if !producer.is_exactly_once() && producer.last_commit.is_some() {
             producer.set_last_commit(None, lease);
@@ -87,18 +83,13 @@ impl Producer {
     }
 
     /// No batch may be in flight.
-    pub(super) fn fence_if_due(
-        &mut self,
-        stored: &Assignment,
-        now_ms: u64,
-        activity: &mut Activity,
-    ) {
+    pub(super) fn fence_if_due(&mut self, now_ms: u64, activity: &mut Activity) {
         let retry_ms = match self.state {
             State::Disconnected { retry_ms } => Some(retry_ms),
             State::Unfenced { retry_ms } => retry_ms,
             State::Fencing | State::Transactional => None,
         };
-        if retry_ms.is_some_and(|ms| ms <= now_ms) && stored.cluster_version >= Version::FIFTH {
+        if retry_ms.is_some_and(|ms| ms <= now_ms) {
             self.state = State::Fencing;
             activity.outputs.push_back(Output::Fence);
         }
@@ -197,15 +188,8 @@ impl Producer {
     }
 
     /// Returns the record for the next transaction.
-    pub(super) fn position_record(
-        &self,
-        reached: Acknowledged,
-        stored: &Assignment,
-        config: &Config,
-    ) -> Bytes {
-        let mask_key = config.settings.mask_key.as_deref();
-        // An older node could not take over.
-        let key = mask_key.filter(|_| stored.cluster_version >= Version::SIXTH);
+    pub(super) fn position_record(&self, reached: Acknowledged, config: &Config) -> Bytes {
+        let key = config.settings.mask_key.as_deref();
         position_record::encode(self.next_commit(), reached, key)
     }
 

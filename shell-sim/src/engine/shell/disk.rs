@@ -260,7 +260,8 @@ fn index(env: &mut Env<'_>, node: usize, ops: Vec<IndexOp>) -> Verdict {
             IndexOp::File(_) => env.probes.hit("binlog_file_begun"),
             IndexOp::Checkpoint(checkpoint) => {
                 env.probes.hit("checkpoint_made");
-                if env.settings.wire + env.settings.admin > 0 {
+                let is_old = checkpoint.applied.cluster_version < Version::LAST;
+                if is_old || env.settings.wire + env.settings.admin > 0 {
                     checkpoints_read_back(checkpoint)?;
                 }
             }

@@ -136,7 +136,6 @@ fn execute(env: &mut Env<'_>, process: ProcessId, effect: Effect) -> Verdict {
         Effect::Admin(effect) => admin_effect(env, node, effect)?,
         Effect::Serving(serving) => set_serving(env, node, serving)?,
         Effect::Members(members) => state.members = members,
-        Effect::ClusterVersion(version) => state.cluster_version = version.0,
         Effect::Accounts(accounts) => state.accounts.set(accounts),
         Effect::Source(_) | Effect::Replica(_) | Effect::Event(_) => {}
     }

@@ -53,6 +53,7 @@ pub(crate) fn config(env: &Env<'_>, node: usize) -> Config {
         .config_with(env.seed, env.settings, node, member.life);
     config.members = member.founders.clone();
     config.supported_version = member.supported_version;
+    config.is_named_stream = env.stream.id != StreamId::DEFAULT;
 
     config
 }

@@ -195,12 +195,10 @@ impl Sources {
     }
 
     /// Whether only a replica of the store can continue its history, because the primary has lost stored
-    /// transactions. In cluster version 1, GTIDs added to `gtid_purged` count as lost too.
+    /// transactions.
     pub fn has_diverged(&self, history: &OneHistory) -> bool {
         let source = self.primary();
-        let is_unloggable =
-            history.is_first_version() && !history.executed().contains_set(source.given());
-        history.is_ahead_of(source) || is_unloggable || history.hidden.intersects(source.executed())
+        history.is_ahead_of(source) || history.hidden.intersects(source.executed())
     }
 
     /// Whether the primary has purged transactions that the store is missing.

@@ -43,6 +43,7 @@ impl Requests {
             | AdminInput::SchemaReport(_)
             | AdminInput::CdcReport(_)
             | AdminInput::Place(..)
+            | AdminInput::AdoptVersion(_)
             | AdminInput::OfferLeadership(_)
             | AdminInput::ArchiveVerified { .. }
             | AdminInput::Timeline { .. }
@@ -67,6 +68,7 @@ impl Requests {
             | AdminInput::ChangeRegistry { token, .. }
             | AdminInput::ForgetReplica { token, .. }
             | AdminInput::ExpectVoters { token, .. }
+            | AdminInput::FinalizeUpgrade { token }
             | AdminInput::Failover { token, .. }
             | AdminInput::SetLimits { token, .. }
             | AdminInput::Schemas { token }

@@ -1,4 +1,4 @@
-//! Checks that the members, cluster version and accounts that a node last passed to its shell match
+//! Checks that the members and accounts that a node last passed to its shell match
 //! the log. The shell relies on them for peer connections and logins (docs/internals/state.md).
 
 use std::collections::BTreeMap;
@@ -16,8 +16,6 @@ use crate::oracles::Violation;
 #[derive(Debug, Default)]
 pub struct ShellState {
     pub members: Members,
-    /// The cluster version.
-    pub cluster_version: u8,
     pub accounts: Arc<StoredAccounts>,
 }
 
@@ -44,7 +42,7 @@ impl ShellState {
             .iter()
             .map(|(name, account)| (name, bits(account.rights)))
             .eq(due);
-        if told.eq(members) && self.cluster_version == status.cluster_version && has_accounts {
+        if told.eq(members) && has_accounts {
             return Ok(());
         }
         let text = format!(

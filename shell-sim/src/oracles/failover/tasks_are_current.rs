@@ -74,10 +74,10 @@ impl RunningTasks {
             return Ok(());
         };
         if env.is_leader(node) || env.oracles.members.is_alone(node) {
-            // In cluster version 2, the intents are not in the log.
-            let is_allowed =
-                env.nodes[node].reported.cluster_version < 3 || is_intended(facts, task);
-            require!(is_allowed, "no committed intent allows {task:?}");
+            require!(
+                is_intended(facts, task),
+                "no committed intent allows {task:?}"
+            );
             return Ok(());
         }
         let elections = &env.oracles.elections;

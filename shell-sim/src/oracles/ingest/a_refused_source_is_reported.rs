@@ -27,26 +27,18 @@ pub struct SourceAssessment {
     needed: bool,
     /// The source is missing some GTIDs that the node had.
     lacking: bool,
-    /// The cluster version was 1 at the time. In that version everything in `gtid_purged` is
-    /// treated as purged.
-    first: bool,
 }
 
 impl SourceAssessment {
-    /// Compares a source's `facts` with a node's last reported executed set and cluster version.
+    /// Compares a source's `facts` with a node's last reported executed set.
     /// `purged` contains the purged GTIDs that were once in the source's binlog files.
-    pub fn new(
-        (executed, cluster_version): (&GtidSet, u8),
-        facts: &SourceFacts,
-        purged: GtidSet,
-    ) -> SourceAssessment {
+    pub fn new(executed: &GtidSet, facts: &SourceFacts, purged: GtidSet) -> SourceAssessment {
         let mut lacking = executed.minus(&facts.executed);
         lacking.subtract(&facts.owned);
         SourceAssessment {
             needed: !purged.minus(executed).is_empty(),
             purged,
             lacking: !lacking.is_empty(),
-            first: cluster_version < 2,
         }
     }
 
@@ -71,10 +63,7 @@ pub fn a_refused_source_is_reported(
     stored: &GtidSet,
 ) -> Result<(), Violation> {
     let error = status.source.error.as_deref().unwrap_or_default();
-    let due = match told.due(stored) {
-        due if told.first && !due.is_empty() => &[PURGED, SOURCE_MISSING_GTIDS],
-        due => due,
-    };
+    let due = told.due(stored);
     let is_said =
         due.is_empty() || error.contains(NOT_NOW) || due.iter().any(|due| error.contains(due));
     if status.source.state != SourceState::Failed || is_said {

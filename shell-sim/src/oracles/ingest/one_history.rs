@@ -284,9 +284,9 @@ impl OneHistory {
         Ok(())
     }
 
-    /// Whether the cluster version is still 1.
-    pub fn is_first_version(&self) -> bool {
-        self.versions.is_empty()
+    /// Returns the cluster version after the last entry that any node has applied.
+    pub fn version(&self) -> Version {
+        Version(self.version_at(Index(u64::MAX)))
     }
 
     /// Returns the GTIDs from before the store's start.

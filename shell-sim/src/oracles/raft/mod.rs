@@ -21,3 +21,4 @@ pub(crate) mod only_an_empty_node_is_renumbered;
 pub(crate) mod snapshots_are_committed;
 pub(crate) mod state_machine_safety;
 pub(crate) mod term_and_commit_never_go_back;
+pub(crate) mod upgrades_wait_for_the_operator;

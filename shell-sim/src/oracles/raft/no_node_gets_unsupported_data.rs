@@ -7,7 +7,7 @@ use kingbus_node::envelope::Envelope;
 
 use crate::oracles::{Violation, number};
 
-/// Checks a message to a node whose binary supports versions up to `knows`.
+/// Checks a message to a node whose binary supports versions up to `supported_version`.
 pub fn nobody_is_sent_what_it_cannot_read(
     node: usize,
     supported_version: Version,
@@ -19,18 +19,6 @@ pub fn nobody_is_sent_what_it_cannot_read(
         }
     }
     Ok(())
-}
-
-/// Whether a node may switch from a binary that supports `knows` to one that supports `version`,
-/// given the versions that the other voters support. An upgrade is always possible. A downgrade is
-/// possible while another voter still runs the older binary, as long as the cluster version has not
-/// been raised.
-pub fn may_run(
-    version: Version,
-    supported_version: Version,
-    mut others: impl Iterator<Item = Version>,
-) -> bool {
-    version > supported_version || others.any(|other| other <= version)
 }
 
 /// Reports that a node encountered data from a later version.

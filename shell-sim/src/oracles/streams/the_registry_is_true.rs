@@ -2,7 +2,6 @@
 //! only on what the registry has recorded (docs/internals/streams.md).
 
 use kingbus_base::types::{Index, NodeId, StreamId};
-use kingbus_base::version::Version;
 use kingbus_host::{Action, Saved};
 use kingbus_log::members::Members;
 use kingbus_log::state::streams::{Registry, RegistryChange, StreamChange};
@@ -14,13 +13,10 @@ use crate::oracles::{Oracles, Verdict, Violation};
 pub(crate) fn check_action<'a>(
     action: &Action,
     registry: &Registry,
-    cluster_version: Option<Version>,
     stream: impl Fn(StreamId) -> Option<&'a SimulatedStream>,
 ) -> Verdict {
     match action {
-        Action::Place(id, ..)
-            if registry.streams[id].is_new() && cluster_version >= Some(Version::FIFTH) =>
-        {
+        Action::Place(id, ..) if registry.streams[id].is_new() => {
             wrong(*id, "gets its source before its first election is recorded")
         }
         Action::Change(change) => match &**change {

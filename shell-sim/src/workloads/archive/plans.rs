@@ -210,7 +210,7 @@ impl NodeArchiver {
                 file.object_bytes = Some(OBJECT_BYTES);
                 steps.extend(upload(env, step.file, file, 0, transfer));
             }
-            steps.extend(step.pin.map(|entry| Step::SetPosition(scn, entry)));
+            steps.push(Step::SetPosition(scn, step.pin));
         }
         if let Some(step) = round.open_step(contents, files).map_err(refused)? {
             let number = step.number_before + step.file.gtids.count();

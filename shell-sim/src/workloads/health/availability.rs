@@ -1,7 +1,6 @@
 //! Checks that a healthy quorum has a leader and serves, and that stale nodes do not.
 
 use kingbus_base::types::{Index, NodeId};
-use kingbus_base::version::Version;
 use kingbus_log::members::Role;
 
 use crate::engine::{Env, PerNode, WATCH_US, Workload, node_id, node_index};
@@ -170,8 +169,7 @@ fn healthy_quorum(env: &Env<'_>) -> Option<Vec<usize>> {
         let member = &env.nodes[*node];
         let known = members.of(*node);
         let is_reached = nodes.iter().all(|to| !env.is_cut(*node, *to));
-        let reads =
-            member.supported_version == Version::LAST || env.oracles.history.is_first_version();
+        let reads = member.supported_version >= env.oracles.history.version();
         env.is_healthy(*node)
             && member.low_disk.is_none()
             && is_reached

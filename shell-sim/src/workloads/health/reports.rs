@@ -144,12 +144,11 @@ impl NodeView {
             .slow_commits
             .watch(env.now_us, &status.alerts, env.oracles.members.last())?;
         env.oracles.steady.watch(env.now_us, &self.alerts)?;
-        // There are no health reports before version 2, and none are sent to a removed node. A joining one
-        // does not know the members yet.
+        // No health reports are sent to a removed node. A joining or empty one does not know the members yet.
         let is_joining = status.role == NodeRole::Learner
             && status.members.iter().all(|one| one.node != status.node);
-        let gets_reports =
-            status.cluster_version >= 2 && status.role != NodeRole::Outside && !is_joining;
+        let is_empty = !env.oracles.members.has_begun_at(status.applied);
+        let gets_reports = !is_empty && status.role != NodeRole::Outside && !is_joining;
         let known = status
             .nodes
             .iter()

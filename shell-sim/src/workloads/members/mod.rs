@@ -208,7 +208,7 @@ impl Membership {
     /// If rejoining is enabled, describes a node that has not rejoined, or a wrong number of voters.
     fn pending_rejoin(&self, env: &Env<'_>) -> Option<String> {
         let expected = self.voters_before_wipe?;
-        if env.settings.rejoins == 0 || env.oracles.history.is_first_version() {
+        if env.settings.rejoins == 0 {
             return None;
         }
         if let Some(member) = self
@@ -265,7 +265,7 @@ fn transfer_answered(env: &mut Env<'_>, node: usize, done: bool) -> Verdict {
 fn check_new_members(env: &mut Env<'_>, leader: usize, members: &Members) -> Verdict {
     let before = env.oracles.members.of(leader);
     let settings = env.settings;
-    if before.is_joint() || env.nodes[leader].reported.cluster_version < 2 {
+    if before.is_joint() {
         return Ok(());
     }
     // With fewer rows in memory than a production node has, the leader underestimates the lag.

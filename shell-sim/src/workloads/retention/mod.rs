@@ -160,8 +160,7 @@ fn request_purge(env: &mut Env<'_>, keep: u64) {
         return;
     };
     let other = env.node_on((leader + keep as usize) % env.machines.len());
-    let forwards = env.is_awake(other) && env.nodes[other].reported.cluster_version > 1;
-    let node = if forwards { other } else { leader };
+    let node = if env.is_awake(other) { other } else { leader };
     if env.is_awake(node) {
         env.probes.machine = env.machine_of(leader);
         env.probes.hit("purge_requested");

@@ -8,7 +8,6 @@ mod topics;
 mod transactions;
 
 use kingbus_api::status::Status;
-use kingbus_base::version::Version;
 use kingbus_log::state::catalog::Command;
 use kingbus_log::state::cdc::{CdcChange, SinkChange};
 use kingbus_log::state::delivery::DeliveryChange;
@@ -281,7 +280,7 @@ fn last_number(env: &Env<'_>) -> u64 {
 
 /// Returns the sink as of the last entry that any node has applied.
 fn stored(env: &Env<'_>) -> Option<(Box<Assignment>, Config)> {
-    let stored = Assignment::of(env.oracles.commands.sinks(), NAME, Version::LAST)?;
+    let stored = Assignment::of(env.oracles.commands.sinks(), NAME)?;
     let config = config_of(&stored);
     Some((stored, config))
 }

@@ -2,11 +2,9 @@
 
 use kingbus_api::sink_settings::SinkSettings;
 use kingbus_api::sink_tables::StaleReason;
-use kingbus_api::states::NodeRole;
 use kingbus_api::status::Status;
 use kingbus_api::stream_position::{Job, Progress, StreamPosition};
 use kingbus_base::sealed::Sealed;
-use kingbus_base::version::Version;
 use kingbus_binlog::scn::Scn;
 use kingbus_log::state::cdc::{CdcChange, SinkChange, SinkDefinition, SinkUpdate};
 use kingbus_node::io::AdminInput;
@@ -57,12 +55,7 @@ impl Operator {
         status: &Status,
         history: &History,
     ) {
-        let version = if COMPARES.get(env.settings) > 0 {
-            Version::SIXTH
-        } else {
-            Version::FIFTH
-        };
-        if status.role != NodeRole::Leader || Version(status.cluster_version) < version {
+        if !status.is_ready_leader() {
             return;
         }
         let is_healed = env.timeline.is_healed();

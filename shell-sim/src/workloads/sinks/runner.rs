@@ -4,7 +4,6 @@ use kingbus_api::states::NodeRole;
 use kingbus_api::status::Status;
 use kingbus_api::stream_position::StreamPosition;
 use kingbus_base::types::{Index, NodeId};
-use kingbus_base::version::Version;
 use kingbus_log::state::cdc::Checkpoint;
 use kingbus_node::io::{AdminEffect, AdminInput};
 use kingbus_sink::comparison::Filtered;
@@ -74,7 +73,7 @@ impl Sinks {
                 if let Some(feed) = &mut this.runner(node).feed {
                     feed.load_requests(&catalog);
                 }
-                let observed = Assignment::of(&catalog, NAME, Version::LAST).filter(|_| leads);
+                let observed = Assignment::of(&catalog, NAME).filter(|_| leads);
                 this.step(env, node, Input::Observed(observed));
             },
         );
@@ -147,8 +146,7 @@ impl Sinks {
                 runner.filtered = filtered;
                 runner.order.sends(batch.is_transaction, env.clock_ms(node));
                 if batch.position_record.is_some()
-                    && let Some(stored) =
-                        Assignment::of(env.oracles.commands.sinks(), NAME, Version::LAST)
+                    && let Some(stored) = Assignment::of(env.oracles.commands.sinks(), NAME)
                 {
                     runner.order.sends_exactly_once(runner.epoch, &stored);
                 }

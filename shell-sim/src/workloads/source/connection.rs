@@ -244,8 +244,8 @@ impl Connections {
         env.probes
             .hit_if(!facts.owned.is_empty(), "source_owns_what_waits");
         // The node is judged only against the GTIDs that it has itself reported.
-        let known = (&member.reported.executed, member.reported.cluster_version);
-        let has_begun = !env.oracles.history.files.is_empty() && !known.0.is_empty();
+        let known = &member.reported.executed;
+        let has_begun = !env.oracles.history.files.is_empty() && !known.is_empty();
         self.assessments[node] =
             has_begun.then(|| SourceAssessment::new(known, &exact, source.purged_from_files()));
         permit_start(env, &exact);

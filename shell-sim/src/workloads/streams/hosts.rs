@@ -229,9 +229,8 @@ impl Hosts {
             .host
             .round(&now, std::mem::take(&mut process.reports));
         let registry = process.host.view().registry();
-        let cluster_version = now.default.as_ref().map(|status| status.cluster_version);
         for action in &actions {
-            check_action(action, registry, cluster_version, |id| simulated(env, id))?;
+            check_action(action, registry, |id| simulated(env, id))?;
         }
         // Each action is an event, so that the process can crash between any two.
         for (mut us, action) in (1..).zip(actions) {
@@ -377,6 +376,10 @@ impl Hosts {
                     machine,
                     Input::Admin(AdminInput::Place(placement, source)),
                 );
+            }
+            Action::AdoptVersion(id, version) => {
+                let input = Input::Admin(AdminInput::AdoptVersion(version));
+                tell_copy(env, id, machine, input);
             }
             Action::OfferLeadership(id, to) => {
                 env.probes.hit("leadership_offered");

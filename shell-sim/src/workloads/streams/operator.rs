@@ -59,7 +59,7 @@ impl Workload for StreamOperator {
                 stream.facts.is_deleted
                     || members.all(|member| !stream.nodes[node_index(member.id)].wiped)
             }),
-            // `lose-machines` recovers a cluster with streams, and older binaries have none.
+            // `lose-machines` recovers a cluster with streams. Only the default stream models older binaries.
             What::Recover { .. } | What::Program { .. } => false,
             _ => true,
         }

@@ -182,8 +182,7 @@ impl AutomaticReads<'_> {
     }
 
     async fn conditions(&self) -> Option<Conditions> {
-        let is_stored = self.node.schemas().await.ok()?.kept.is_some();
-        Conditions::of(&*self.node.status().await?, is_stored)
+        Conditions::of(&*self.node.status().await?)
     }
 
     /// Logs a new error. It is no warning, because only the change stream needs definitions.

@@ -161,7 +161,7 @@ pub(crate) async fn write(
     status: &Status,
     replaces: Option<Index>,
 ) -> Result<(), SnapshotError> {
-    let history = history.encode(Version(status.cluster_version));
+    let history = history.encode();
     let new = NewSchemas {
         needs: Index(status.applied),
         replaces,

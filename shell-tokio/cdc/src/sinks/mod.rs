@@ -22,7 +22,6 @@ use kingbus_api::doctor::Diagnosis;
 use kingbus_api::search::SearchKey;
 use kingbus_api::sink_settings::SinkSettings;
 use kingbus_base::types::NodeId;
-use kingbus_base::version::Version;
 use kingbus_binlog::scn::Scn;
 use kingbus_log::state::cdc::{Sink, SinkDefinition};
 use kingbus_node::io::Event;
@@ -65,7 +64,7 @@ pub async fn run(streams: Streams) {
         let Ok(mut catalog) = node.applied_catalog().await else {
             continue;
         };
-        let leads = status.leader == Some(status.node) && node.events.is_caught_up();
+        let leads = status.is_ready_leader() && node.events.is_caught_up();
         catalog
             .cdc
             .sinks
@@ -75,8 +74,7 @@ pub async fn run(streams: Streams) {
         let mut reports = BTreeMap::new();
         let elapsed = Some(sampled.elapsed()).filter(|time| *time >= REPORT_INTERVAL);
         for name in catalog.cdc.sinks.keys() {
-            let stored = Assignment::of(&catalog, name, Version(status.cluster_version))
-                .expect("a sink has a consumer");
+            let stored = Assignment::of(&catalog, name).expect("a sink has a consumer");
             let start = || Slot::start(&streams, NodeId(status.node), name, stored.clone());
             let slot = slots.entry(name.clone()).or_insert_with(start);
             slot.observed.send_replace(stored);

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use kingbus_api::refusal::Refusal;
 use kingbus_api::sink_tables::{TableSet, TopicDifferences, VerifiedTable};
-use kingbus_base::version::Version;
 use kingbus_binlog::scn::Scn;
 use kingbus_cdc::StreamOptions;
 use kingbus_schema::Name;
@@ -98,7 +97,7 @@ async fn await_delivery(streams: &Streams, name: &str) -> Result<Box<Assignment>
     let deadline = Instant::now() + LAG_TIMEOUT;
     loop {
         let catalog = streams.node.applied_catalog().await?;
-        let stored = Assignment::of(&catalog, name, Version(status.cluster_version));
+        let stored = Assignment::of(&catalog, name);
         let stored = stored.ok_or_else(|| Refusal::rejected("the sink has been removed"))?;
         let lag = status
             .scn

@@ -10,7 +10,6 @@ use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use clap::{Args, ValueEnum};
 use kingbus_archive::{Backup, Caveat, FORMAT, Method};
 use kingbus_archive_storage::{BackupUpload, Bucket};
-use kingbus_base::version::Version;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::failover_state::Server;
 use kingbus_platform::config::{units, user_input};
@@ -159,10 +158,6 @@ impl CreateArgs {
 
 /// Fails unless the leader will keep the backup's binlog, and the backup is encrypted if the binlog is.
 fn check_archive(client: &Client, bucket: &Bucket) -> Result<()> {
-    ensure!(
-        Version(fetch_status(client)?.status.cluster_version) >= Version::SIXTH,
-        "Backups need cluster version 6. Upgrade all nodes first."
-    );
     let url = &bucket.settings().url;
     let contents = list_newest(bucket)?;
     let newest = contents.all().files().last().with_context(|| {

@@ -10,7 +10,6 @@ use kingbus_admin_api::endpoints;
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::states::MemberRole;
 use kingbus_api::status::{MemberStatus, Status};
-use kingbus_base::version::Version;
 use kingbus_node::members::replacement::{Replacement, needs_adding};
 use serde_json::{Value, json};
 
@@ -293,11 +292,7 @@ fn is_to_vote(member: &MemberStatus) -> bool {
 /// Adds a node and waits until it is a voter. Resumes an interrupted attempt.
 fn add_voter(client: &Client, id: u64, address: String) -> Result<()> {
     let before = members(client)?;
-    let cluster_version = fetch_status(client)?.status.cluster_version;
-    let by_itself = match find(&before, id) {
-        Some(member) => is_to_vote(member),
-        None => cluster_version >= Version::SECOND.0,
-    };
+    let by_itself = find(&before, id).is_none_or(is_to_vote);
     if needs_adding(&before, id, &address)? {
         add_learner(client, id, address, by_itself)?;
     }

@@ -1,10 +1,13 @@
-//! Implements `kingbus upgrade check`, which is run with the new binary before it replaces the old
-//! one.
+//! Implements `kingbus upgrade`: the check before a new binary replaces the old one, and the step that
+//! ends the upgrade.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
+use kingbus_admin_api::endpoints;
+use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::status::Status;
 use kingbus_base::version::Version;
 use kingbus_platform::config::Config;
@@ -12,14 +15,21 @@ use serde_json::json;
 
 use super::stop_check;
 use crate::client::fleet::Fleet;
-use crate::client::node_args::NodeArgs;
+use crate::client::node_args::{ClusterArgs, NodeArgs};
 use crate::client::note;
+use crate::client::polling::Poll;
+use crate::terminal::confirm::ConfirmArgs;
 use crate::terminal::output::{detail, done};
+
+/// How long the streams may take to adopt the new cluster version.
+const STREAMS_WAIT_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum UpgradeCommand {
     /// Check whether this binary can replace the running one, and show the upgrade order
     Check(CheckArgs),
+    /// Raise the cluster version once all nodes are upgraded. This ends the option to roll back
+    Finalize(FinalizeArgs),
 }
 
 #[derive(Debug, Args)]
@@ -31,10 +41,82 @@ pub(crate) struct CheckArgs {
     file: Option<PathBuf>,
 }
 
+#[derive(Debug, Args)]
+pub(crate) struct FinalizeArgs {
+    #[command(flatten)]
+    cluster: ClusterArgs,
+    #[command(flatten)]
+    confirm: ConfirmArgs,
+}
+
 impl UpgradeCommand {
-    /// Runs the check. The error explains why the binary must not be installed yet.
     pub(crate) fn run(self) -> Result<()> {
-        let UpgradeCommand::Check(CheckArgs { node, file }) = self;
+        match self {
+            UpgradeCommand::Check(args) => args.run(),
+            UpgradeCommand::Finalize(args) => args.run(),
+        }
+    }
+}
+
+impl FinalizeArgs {
+    fn run(self) -> Result<()> {
+        let fleet = Fleet::open(&self.cluster)?;
+        let status = &fleet.status().status;
+        let (from, to) = (status.cluster_version, status.supported_version);
+        if to < Version::LAST.0 {
+            let text = format!(
+                "Node {} runs an older version. Upgrade it first.",
+                status.node
+            );
+            return Err(Refusal::new(ErrorCode::UpgradeRequired, text).into());
+        }
+        if from < to {
+            let effect = format!(
+                "This raises the cluster version from {from} to {to}. No node can be rolled back then.\n"
+            );
+            if !self.confirm.insist("Finalize the upgrade?", &effect)? {
+                return Ok(());
+            }
+            self.cluster.client()?.call(&endpoints::FINALIZE_UPGRADE)?;
+        }
+        await_streams(&fleet, to)?;
+        let text = if from < to {
+            format!("Finalized the upgrade. The cluster version is {to}.")
+        } else {
+            format!("No upgrade is pending. The cluster version is {to}.")
+        };
+        done(&text, json!({ "cluster_version": to }))
+    }
+}
+
+fn await_streams(fleet: &Fleet<'_>, version: u8) -> Result<()> {
+    let mut poll = Poll::start();
+    loop {
+        let statuses = fleet.ask(|client| client.get(&endpoints::STATUS)).received;
+        let mut pending = fleet.names();
+        pending.retain(|name| {
+            let status = statuses.get(*name);
+            status.is_none_or(|one| one.status.cluster_version < version)
+        });
+        if pending.is_empty() {
+            return Ok(());
+        }
+        if poll.is_over(STREAMS_WAIT_MAX) {
+            let text = format!(
+                "The upgrade is finalized, but these streams have not confirmed version {version}: {}. A \
+                 stream adopts it once it has a leader. See `kingbus streams`.",
+                pending.join(", ")
+            );
+            return Err(Refusal::new(ErrorCode::Timeout, text).into());
+        }
+        poll.pause();
+    }
+}
+
+impl CheckArgs {
+    /// The error explains why the binary must not be installed yet.
+    fn run(self) -> Result<()> {
+        let CheckArgs { node, file } = self;
         if let Some(file) = &file {
             let config = Config::load(file)?;
             detail(&format!(
@@ -45,12 +127,13 @@ impl UpgradeCommand {
         }
         let fleet = Fleet::open(&node.cluster)?;
         let status = &fleet.status().status;
-        let text = verdict(status, Version::LAST)?;
+        let text = verdict(status)?;
+        check_streams(&fleet)?;
         if let Some(problem) = obstacle(&fleet)? {
             bail!("do not upgrade yet: {problem}\n{text}");
         }
         let fields = json!({
-            "cluster_version": status.cluster_version.max(1),
+            "cluster_version": status.cluster_version,
             "supported_version": Version::LAST.0,
             "order": upgrade_order(status),
         });
@@ -61,10 +144,6 @@ impl UpgradeCommand {
 /// Returns why the cluster cannot spare the node now.
 fn obstacle(fleet: &Fleet<'_>) -> Result<Option<String>> {
     let status = &fleet.status().status;
-    // Version 1 has no health reports.
-    if status.cluster_version < Version::SECOND.0 {
-        return Ok((!status.serving).then(|| "this node is not serving replicas".to_owned()));
-    }
     if status.leader.is_none() {
         return Ok(Some("this node has no leader".to_owned()));
     }
@@ -86,32 +165,48 @@ fn upgrade_order(status: &Status) -> Vec<u64> {
     order
 }
 
-/// Describes the effect of installing a binary that supports up to `supported_version`. Fails if it
-/// cannot join.
-fn verdict(status: &Status, supported_version: Version) -> Result<String> {
-    let release = env!("CARGO_PKG_VERSION");
-    // Version 1 binaries do not report the cluster version.
-    let cluster_version = status.cluster_version.max(1);
-    if supported_version.0 < cluster_version {
+/// Fails if a named stream has not reached the version from which a rolling upgrade starts.
+fn check_streams(fleet: &Fleet<'_>) -> Result<()> {
+    let statuses = fleet.ask(|client| client.get(&endpoints::STATUS)).received;
+    for (name, one) in statuses {
+        if one.status.cluster_version < Version::MINIMUM.0 {
+            bail!(
+                "do not upgrade yet: stream '{name}' has not reached cluster version {}. See `kingbus \
+                 status --stream {name}`",
+                Version::MINIMUM
+            );
+        }
+    }
+    Ok(())
+}
+
+/// Describes the effect of installing this binary. Fails if it cannot join.
+fn verdict(status: &Status) -> Result<String> {
+    let (release, minimum, last) = (env!("CARGO_PKG_VERSION"), Version::MINIMUM, Version::LAST);
+    // Version 1 does not report itself.
+    let version = Version(status.cluster_version.max(1));
+    if version > last {
         bail!(
-            "this binary ({release}) supports cluster versions up to {supported_version}, but the cluster \
-             is at version {cluster_version}. Use a newer binary"
+            "this binary ({release}) supports cluster versions up to {last}, but the cluster is at \
+             version {version}. Use a newer binary"
         );
     }
-    let mut text = format!(
-        "This binary ({release}) can join the cluster, which is at version {cluster_version}.\n"
-    );
-    text += &match supported_version.0 > cluster_version {
-        true => format!(
-            "The cluster moves to version {supported_version} once all nodes are upgraded. You can roll back \
-             until then, but not afterwards.\n"
-        ),
-        false => {
-            format!(
-                "The cluster version does not change. You can roll back only to a release that \
-                 supports version {cluster_version}.\n"
-            )
-        }
+    if version < minimum {
+        let text = format!(
+            "a rolling upgrade to this binary starts from cluster version {minimum}, but the cluster is at \
+             version {version}. Upgrade all nodes to 1.2 first, or stop them all and start them with this \
+             binary"
+        );
+        return Err(Refusal::new(ErrorCode::UpgradeRequired, text).into());
+    }
+    let mut text =
+        format!("This binary ({release}) can join the cluster, which is at version {version}.\n");
+    text += &if version < last {
+        format!(
+            "You can roll back until you run `kingbus upgrade finalize`, which moves it to version {last}.\n"
+        )
+    } else {
+        format!("You can roll back only to a release that supports version {version}.\n")
     };
     let order: Vec<String> = upgrade_order(status).iter().map(u64::to_string).collect();
     if order.len() > 1 {

@@ -14,6 +14,7 @@ use kingbus_api::states::{DiskState, NodeRole, SourceState};
 use kingbus_api::status::{DiskStatus, ReplicaStatus, Status};
 use kingbus_base::text::printable;
 use kingbus_base::types::NodeId;
+use kingbus_base::version::Version;
 use kingbus_log::members::configured;
 use kingbus_platform::config::units::{bytes, span};
 
@@ -128,14 +129,11 @@ pub(crate) fn status(
     if status.disk.scrub.within_s > 0 {
         line("scrub", scrub(&status.disk));
     }
-    // Version 1 binaries do not report these.
-    if status.cluster_version > 0 {
-        line("retention", retention(status));
-        if let Some(quota) = answer.quota_bytes {
-            line("quota", bytes(quota));
-        }
-        line("version", version(status));
+    line("retention", retention(status));
+    if let Some(quota) = answer.quota_bytes {
+        line("quota", bytes(quota));
     }
+    line("version", version(status));
     for text in status.schema.iter().flat_map(cdc::schema_lines) {
         line("schema", printable(&text).into_owned());
     }
@@ -346,7 +344,15 @@ fn shortened(gtids: &str) -> String {
     }
 }
 
-/// Formats the cluster version and the nodes that hold back the next one.
+/// Formats a line about an unfinished upgrade, or nothing.
+pub(super) fn upgrade(status: &Status) -> String {
+    match status.cluster_version < status.supported_version {
+        true => format!("\nversion   {}\n", version(status)),
+        false => String::new(),
+    }
+}
+
+/// Formats the cluster version, and what remains to be done in an upgrade.
 fn version(status: &Status) -> String {
     let Status {
         cluster_version,
@@ -356,6 +362,9 @@ fn version(status: &Status) -> String {
     if cluster_version >= supported_version {
         return format!("cluster version {cluster_version}");
     }
+    if *cluster_version < Version::MINIMUM.0 {
+        return "not current yet; the first leader sets the cluster version".to_owned();
+    }
     let older = status.members.iter().filter_map(|member| {
         let is = member
             .supported_version
@@ -363,19 +372,13 @@ fn version(status: &Status) -> String {
         Some(format!("; node {} supports only {is}", member.node))
     });
     let older: String = older.collect();
-    let mut unseen = status
-        .members
-        .iter()
-        .filter(|member| member.supported_version.is_none());
-    if let Some(member) = unseen.next().filter(|_| older.is_empty()) {
+    if older.is_empty() {
         return format!(
-            "cluster version {cluster_version}; may rise once node {} has been seen",
-            member.node
+            "cluster version {cluster_version}; upgrade pending: run `kingbus upgrade finalize` to move to \
+             {supported_version}"
         );
     }
-    format!(
-        "cluster version {cluster_version}; moves to {supported_version} once all nodes are upgraded{older}"
-    )
+    format!("cluster version {cluster_version}; upgrade to {supported_version} in progress{older}")
 }
 
 fn scrub(disk: &DiskStatus) -> String {

@@ -10,7 +10,6 @@ use kingbus_archive::{
     Step, Transfer, check_chain, check_owner,
 };
 use kingbus_archive_storage::{Bucket, Listing, ObjectFault};
-use kingbus_base::version::Version;
 use kingbus_binlog::gtid::{GtidSet, Uuid};
 use kingbus_binlog::scn::Scn;
 use kingbus_node::io::ListedFile;
@@ -201,7 +200,7 @@ impl Rounds {
             .archive()
             .settings()
             .is_some_and(|now| now.url == listing.bucket.settings().url);
-        match step.pin.filter(|_| is_configured) {
+        match is_configured.then_some(step.pin) {
             Some(entry) => shared.set_position(scn, entry).await,
             None => Ok(()),
         }
@@ -263,10 +262,8 @@ impl Rounds {
         file: Manifest,
         mode: PutMode,
     ) -> Result<(), ArchiverError> {
-        let status = self.shared.node.current_status().await?;
-        let version = Version(status.cluster_version);
         let history = match self.shared.schemas.current(&self.shared.node).await {
-            Ok(history) => history.and_then(|history| history.encode(version)),
+            Ok(history) => history.and_then(|history| history.encode()),
             Err(text) if self.archiver.requires_schemas() => {
                 return Err(files.failed(&file, text.into()));
             }

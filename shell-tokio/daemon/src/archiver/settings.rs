@@ -7,7 +7,6 @@ use kingbus_admin::export_settings;
 use kingbus_api::status::Status;
 use kingbus_archive::{LogState, Object, ObjectName, check_owner};
 use kingbus_archive_storage::{ArchiveError, Listing};
-use kingbus_base::version::Version;
 use kingbus_binlog::gtid::Uuid;
 use tokio::time::sleep;
 use tracing::{debug, info};
@@ -42,10 +41,7 @@ async fn update(
 ) -> Result<(), ArchiveError> {
     let log = LogState::from(status);
     // A stream that was just imported from the archive has no source, and no settings worth keeping.
-    if !log.is_leader
-        || status.source.host.is_none()
-        || Version(status.cluster_version) < Version::SIXTH
-    {
+    if !log.is_leader || status.source.host.is_none() {
         return Ok(());
     }
     // The rounds report an archive that cannot be listed, or that belongs to another cluster.

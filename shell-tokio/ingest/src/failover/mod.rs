@@ -111,7 +111,7 @@ async fn run(
             TaskResult::Visited(result)
         }
         Task::Test(server) => {
-            TaskResult::Tested(super::test_settings(node, server, &identity.keys).await)
+            TaskResult::Tested(crate::queries::test_settings(node, server, &identity.keys).await)
         }
         Task::Resolve(name) => TaskResult::Resolved(
             srv::resolve(name, &config.name_servers)

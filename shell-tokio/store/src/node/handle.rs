@@ -251,6 +251,7 @@ impl NodeHandle {
     /// Configures or removes the source.
     pub async fn set_source(&self, definition: Option<SourceDefinition>) -> Result<(), Refusal> {
         let address = definition.as_ref().map(|new| new.server().to_string());
+        self.wait_for_version().await;
         self.request(|token| AdminInput::SetSource { token, definition })
             .await?;
         self.wait_until_reported(address.as_deref()).await;
@@ -392,6 +393,11 @@ impl NodeHandle {
     /// Stops reporting a replica as disconnected.
     pub async fn forget_replica(&self, server_id: u32) -> Result<(), Refusal> {
         self.request(|token| AdminInput::ForgetReplica { token, server_id })
+            .await
+    }
+
+    pub async fn finalize_upgrade(&self) -> Result<(), Refusal> {
+        self.request(|token| AdminInput::FinalizeUpgrade { token })
             .await
     }
 

@@ -209,6 +209,8 @@ mod tests {
             limits: Default::default(),
             options: Default::default(),
             supported_version: kingbus_base::version::Version::LAST,
+            is_named_stream: false,
+            upgraded_unix_s: None,
         }
     }
 

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_api::status::Status;
 use kingbus_base::invalid::InvalidValue;
+use kingbus_base::version::Version;
 use kingbus_binlog::gtid::Uuid;
 use kingbus_failover::{Request, Role};
 use kingbus_log::state::catalog::{Catalog, SourceDefinition};
@@ -13,7 +15,6 @@ use kingbus_platform::secret::Keys;
 use kingbus_platform::tls;
 use kingbus_source::settings::{NamedSettings, SourceChange};
 use tokio::time::{Instant, sleep, timeout};
-use tracing::warn;
 
 use super::handle::NodeHandle;
 
@@ -21,7 +22,7 @@ use super::handle::NodeHandle;
 const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 const REPORT_POLL: Duration = Duration::from_millis(50);
 
-/// How long a check waits for a new leader to apply its log.
+/// How long a request waits for a new leader to apply its log, or to set the cluster version.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Validates a request to change the source. The error is a message for the user.
@@ -44,24 +45,22 @@ pub fn plan_named(
 impl NodeHandle {
     /// Fails if the leader objects to a server in this role.
     pub async fn admit(&self, server: &SourceDefinition, role: Role) -> Result<(), Refusal> {
+        once_ready(|| self.failover(Request::Admit(Box::new(server.clone()), role))).await
+    }
+
+    /// Fails if the leader cannot log in to a server.
+    pub async fn test_login(&self, server: &SourceDefinition) -> Result<(), Refusal> {
+        once_ready(|| self.failover(Request::Test(Box::new(server.clone())))).await
+    }
+
+    /// Waits for a moment if a new cluster has a leader, but no cluster version yet.
+    pub(super) async fn wait_for_version(&self) {
+        let is_due = |status: Box<Status>| {
+            status.leader.is_some() && status.cluster_version < Version::MINIMUM.0
+        };
         let deadline = Instant::now() + ELECTION_TIMEOUT;
-        loop {
-            let request = Request::Admit(Box::new(server.clone()), role);
-            match self.failover(request).await {
-                Err(refusal)
-                    if refusal.code == ErrorCode::NoLeader && Instant::now() < deadline =>
-                {
-                    sleep(REPORT_POLL).await;
-                }
-                Err(refusal) if refusal.code == ErrorCode::UpgradeRequired => {
-                    warn!(
-                        "not checking the data of {}, because a node runs an older version",
-                        server.server()
-                    );
-                    return Ok(());
-                }
-                result => return result,
-            }
+        while self.status().await.is_some_and(is_due) && Instant::now() < deadline {
+            sleep(REPORT_POLL).await;
         }
     }
 
@@ -110,21 +109,27 @@ impl NodeHandle {
     pub async fn change_source(&self, change: SourceChange) -> Result<(), Refusal> {
         self.check_source(&change.definition, None)?;
         if let Some(update) = change.update {
-            let has_candidates = !update.resealed.is_empty();
-            match self.update_source(update).await {
-                Ok(()) if change.names_server => {}
-                // Before cluster version 3, the source can only be replaced as a whole.
-                Err(refusal) if refusal.code == ErrorCode::UpgradeRequired => {
-                    if has_candidates {
-                        warn!(
-                            "the candidates still use the old password. Update them with `kingbus \
-                             candidates add`"
-                        );
-                    }
-                }
-                result => return result,
+            self.update_source(update).await?;
+            if !change.names_server {
+                return Ok(());
             }
         }
         self.set_source(Some(change.definition)).await
+    }
+}
+
+/// Repeats a request for a moment while no leader is ready for it.
+async fn once_ready<F>(request: impl Fn() -> F) -> Result<(), Refusal>
+where
+    F: Future<Output = Result<(), Refusal>>,
+{
+    let deadline = Instant::now() + ELECTION_TIMEOUT;
+    loop {
+        match request().await {
+            Err(refusal) if refusal.code == ErrorCode::NoLeader && Instant::now() < deadline => {
+                sleep(REPORT_POLL).await;
+            }
+            result => return result,
+        }
     }
 }

@@ -113,7 +113,7 @@ impl Peer {
     /// Returns those of the stream's shard if they are up, and otherwise the first.
     pub(super) fn connections(&self, stream: StreamId) -> Arc<Connections> {
         let mut connections = self.first();
-        if self.remote.local.has_version_5() && self.of_shard(stream).is_connected() {
+        if self.of_shard(stream).is_connected() {
             connections = self.of_shard(stream);
         }
         if connections.stream != stream {

@@ -7,12 +7,10 @@
 //! must be valid for the host at which the node is dialed.
 
 use std::io;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use kingbus_api::input::bare_host;
 use kingbus_base::types::NodeId;
-use kingbus_base::version::Version;
 use kingbus_node::links::Routes;
 use kingbus_platform::os::TcpStream;
 use kingbus_platform::secret::Keys;
@@ -32,8 +30,6 @@ use crate::peers::error::PeerError;
 pub struct Encryption {
     endpoints: Mutex<Endpoints>,
     names: Names,
-    /// Whether version 0.1 nodes, which have no TLS, may still be members.
-    allows_plaintext: AtomicBool,
     /// The nodes' addresses, whose hosts their certificates must name.
     routes: Mutex<Routes>,
 }
@@ -91,7 +87,6 @@ impl Encryption {
                 acceptor: acceptor(server(roots).with_cert_resolver(Arc::new(shown))),
             }),
             names: Names::Numbers(marks.collect()),
-            allows_plaintext: AtomicBool::new(false),
             routes: Mutex::default(),
         }
     }
@@ -113,20 +108,8 @@ impl Encryption {
                 acceptor: acceptor(server),
             }),
             names: Names::Hosts,
-            allows_plaintext: AtomicBool::new(false),
             routes: Mutex::default(),
         })
-    }
-
-    /// Sets the cluster version.
-    pub fn cluster_version(&self, version: Version) {
-        let plain = version == Version::FIRST;
-        self.allows_plaintext.store(plain, Ordering::Relaxed);
-    }
-
-    /// Whether a peer may be running version 0.1.
-    pub fn allows_plaintext(&self) -> bool {
-        self.allows_plaintext.load(Ordering::Relaxed)
     }
 
     /// Uses these certificates for new connections. The node must have started with provided ones too.
@@ -156,23 +139,20 @@ impl Encryption {
         self.routes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Starts TLS to a peer, using the secret at index `secret`. Returns `None` if the peer may be
-    /// a version 0.1 node and those are still allowed.
+    /// Starts TLS to a peer, using the secret at index `secret`.
     pub async fn call(
         &self,
         stream: TcpStream,
         secret: usize,
         peer: NodeId,
         address: &str,
-    ) -> Result<Option<Stream>, PeerError> {
+    ) -> Result<Stream, PeerError> {
         let name = self.name_of(secret, peer, address)?;
         match self.endpoints().connectors[secret]
             .connect(name, stream)
             .await
         {
-            Ok(stream) => Ok(Some(Stream::Encrypted(Box::new(stream.into())))),
-            // That version mistakes the TLS handshake for an unknown greeting and hangs up.
-            Err(error) if has_hung_up(&error) && self.allows_plaintext() => Ok(None),
+            Ok(stream) => Ok(Stream::Encrypted(Box::new(stream.into()))),
             Err(error) => Err(PeerError::Tls {
                 reason: self.reason(&error),
             }),
@@ -256,11 +236,6 @@ impl Encryption {
         };
         ServerName::try_from(name.clone()).map_err(wrong)
     }
-}
-
-fn has_hung_up(error: &io::Error) -> bool {
-    use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
-    [BrokenPipe, ConnectionReset, UnexpectedEof].contains(&error.kind())
 }
 
 /// Returns the name in a node's self-issued certificate.

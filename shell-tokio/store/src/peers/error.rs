@@ -29,7 +29,7 @@ pub enum PeerError {
     TooMany,
     #[error("node {peer}: {reason}")]
     Lost { peer: NodeId, reason: String },
-    #[error("it does not use TLS (kingbus 0.1), which this cluster now requires")]
+    #[error("it does not use TLS, so it is not a kingbus node of a supported version")]
     Plaintext,
     #[error("timed out")]
     Timeout,

@@ -1,5 +1,5 @@
 //! Authenticates two nodes to each other: each proves that it has the cluster secret without
-//! revealing it. The handshake runs over TLS, or over a plain connection with a version 0.1 node.
+//! revealing it. The handshake runs over TLS.
 //!
 //! ```text
 //! caller:   magic "KBPEER2" LF | cluster 16 bytes | from u64 | to u64 | nonce 32 bytes       72 bytes

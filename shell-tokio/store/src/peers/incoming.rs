@@ -101,14 +101,10 @@ impl ListenerState {
     async fn authenticate(&self, mut stream: TcpStream) -> Result<(Stream, NodeId), PeerError> {
         super::prepare(&stream)?;
         let own = &self.switchboard.local.credentials;
-        let encryption = &own.encryption;
-        let mut stream = match os::first_byte(&mut stream).await? {
-            HANDSHAKE => encryption.answer(stream).await?,
-            _ if encryption.allows_plaintext() => Stream::Plain(stream),
-            _ => {
-                return Err(PeerError::Plaintext);
-            }
-        };
+        if os::first_byte(&mut stream).await? != HANDSHAKE {
+            return Err(PeerError::Plaintext);
+        }
+        let mut stream = own.encryption.answer(stream).await?;
         let peer = handshake::answer(&mut stream, own).await;
         Ok((stream, peer.map_err(PeerError::Handshake)?))
     }

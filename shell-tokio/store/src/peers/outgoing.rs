@@ -71,12 +71,8 @@ impl Link {
                 .map_err(|error| error.to_string())
             {
                 Ok((stream, address)) => {
-                    let how = match stream {
-                        Stream::Encrypted(_) => "over TLS",
-                        Stream::Plain(_) | Stream::Gone => "without TLS (kingbus 0.1)",
-                    };
                     if is_logged {
-                        info!("connected to node {peer} at {address} {how}");
+                        info!("connected to node {peer} at {address} over TLS");
                     }
                     delay_ms = 0;
                     logged = None;
@@ -136,13 +132,8 @@ impl Link {
     ) -> Result<Stream, PeerError> {
         let own = self.own();
         let peer = self.remote.id;
-        let encrypted = own
-            .encryption
-            .call(Link::reach(address).await?, secret, peer, address);
-        let mut stream = match encrypted.await? {
-            Some(stream) => stream,
-            None => Stream::Plain(Link::reach(address).await?),
-        };
+        let stream = Link::reach(address).await?;
+        let mut stream = own.encryption.call(stream, secret, peer, address).await?;
         let known = handshake::call(&mut stream, own, keys, peer).await;
         known.map_err(PeerError::Handshake)?;
         Ok(stream)

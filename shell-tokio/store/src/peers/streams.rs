@@ -6,7 +6,6 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use kingbus_base::types::{NodeId, StreamId};
-use kingbus_base::version::Version;
 use kingbus_log::members::Members;
 use kingbus_node::envelope::{Body, Envelope, Frame};
 use kingbus_node::links::{BulkOrder, LinkState, SHORT_FRAME_BYTES_MAX};
@@ -75,13 +74,6 @@ impl StreamPeers {
         self.lanes.retain(|id, _| members.get(*id).is_some());
         if self.id == StreamId::DEFAULT {
             self.switchboard.set_members(members);
-        }
-    }
-
-    /// Every node supports the version of the default stream.
-    pub fn set_cluster_version(&self, version: Version) {
-        if self.id == StreamId::DEFAULT {
-            self.switchboard.set_cluster_version(version);
         }
     }
 

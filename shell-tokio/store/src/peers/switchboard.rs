@@ -1,11 +1,10 @@
 //! Connects a node's streams with the other nodes.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use kingbus_base::types::{NodeId, StreamId};
-use kingbus_base::version::Version;
 use kingbus_log::members::Members;
 use kingbus_log::state::streams::Addresses;
 use kingbus_platform::os::{self, Executor, Shards};
@@ -37,16 +36,8 @@ pub(super) struct LocalNode {
     pub(super) host: Arc<HostHandle>,
     pub(super) node_threads: Shards,
     pub(super) bulk_threads: Shards,
-    /// Older nodes know fewer tags, and accept too few connections for every shard to have its own.
-    has_version_5: AtomicBool,
     /// Grows whenever the address book may have changed.
     pub(super) revision: AtomicU64,
-}
-
-impl LocalNode {
-    pub(super) fn has_version_5(&self) -> bool {
-        self.has_version_5.load(Ordering::Relaxed)
-    }
 }
 
 impl Switchboard {
@@ -65,7 +56,6 @@ impl Switchboard {
             host,
             node_threads: Shards::new(threads, || Executor::new("node", os::set_short_time_slice)),
             bulk_threads: Shards::new(threads, || Executor::new("bulk", os::set_bulk_scheduling)),
-            has_version_5: AtomicBool::new(false),
             revision: AtomicU64::new(0),
         });
         Switchboard {
@@ -90,7 +80,7 @@ impl Switchboard {
     /// Chooses the members for which binlog is compressed.
     pub fn set_compression(&self, is_wanted: impl Fn(NodeId) -> bool) {
         for peer in self.address_book().members() {
-            peer.set_compression(self.local.has_version_5() && is_wanted(peer.id()));
+            peer.set_compression(is_wanted(peer.id()));
         }
     }
 
@@ -110,13 +100,6 @@ impl Switchboard {
     pub(super) fn set_members(&self, members: &Members) {
         self.address_book().set_members(members);
         self.local.revision.fetch_add(1, Ordering::Release);
-    }
-
-    pub(super) fn set_cluster_version(&self, version: Version) {
-        self.local.credentials.encryption.cluster_version(version);
-        self.local
-            .has_version_5
-            .store(version >= Version::FIFTH, Ordering::Relaxed);
     }
 
     pub(super) fn connections(&self, stream: StreamId, member: NodeId) -> Option<Arc<Connections>> {

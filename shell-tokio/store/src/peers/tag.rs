@@ -13,9 +13,9 @@ pub(super) const MESSAGE: u8 = 0x80;
 pub(super) const BULK: u8 = 0x81;
 /// A host's report.
 pub(super) const REPORT: u8 = 0x82;
-/// The connection belongs to this stream's shard. Since cluster version 5.
+/// The connection belongs to this stream's shard.
 pub(super) const SHARD: u8 = 0x83;
-/// Not followed by a stream: see `compression.rs`. Since cluster version 5.
+/// Not followed by a stream: see `compression.rs`.
 pub(super) const COMPRESSED: u8 = 0x84;
 
 pub(super) fn add(tag: u8, stream: StreamId, frame: Frame) -> Frame {

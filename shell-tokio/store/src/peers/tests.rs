@@ -280,46 +280,13 @@ async fn given_certificates_say_which_node_it_is() {
     assert!(timeout(SILENCE, heard).await.is_err());
 }
 
-/// Whether node 2 accepts a version 0.1 node 1, which connects without TLS.
-async fn plain_caller_is_known(cluster_version: Version) -> bool {
+#[tokio::test]
+async fn caller_without_tls_is_rejected() {
     let node = credentials(2, keys(NEW, None));
-    node.encryption.cluster_version(cluster_version);
     let (address, _inputs) = listening(node).await;
     let mut stream = TcpStream::connect(address).await.expect("connected");
     let own = credentials(1, keys(NEW, None));
     let key = own.keys.each().next().expect("one");
-    handshake::call(&mut stream, &own, key, NodeId(2))
-        .await
-        .is_ok()
-}
-
-/// Whether node 1 authenticates without TLS to a version 0.1 node 2.
-async fn plain_answerer_is_called(cluster_version: Version, within: Duration) -> bool {
-    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let address = listener.local_addr().expect("an address").to_string();
-    let own = credentials(1, keys(NEW, None));
-    own.encryption.cluster_version(cluster_version);
-    let _peers = calling(own, None, &address);
-    let node = credentials(2, keys(NEW, None));
-    let answering = async {
-        loop {
-            let (mut stream, _) = listener.accept().await.expect("a connection");
-            if handshake::answer(&mut stream, &node).await.is_ok() {
-                return;
-            }
-        }
-    };
-    timeout(within, answering).await.is_ok()
-}
-
-#[tokio::test]
-async fn nodes_without_tls_belong_to_a_cluster_of_the_first_version_alone() {
-    for (cluster_version, expected) in [(Version::FIRST, true), (Version::SECOND, false)] {
-        assert_eq!(plain_caller_is_known(cluster_version).await, expected);
-        let within = if expected { TIMEOUT } else { SILENCE };
-        assert_eq!(
-            plain_answerer_is_called(cluster_version, within).await,
-            expected
-        );
-    }
+    let called = handshake::call(&mut stream, &own, key, NodeId(2)).await;
+    assert!(called.is_err());
 }

@@ -67,6 +67,8 @@ impl LogWriter {
             limits: Default::default(),
             options: Default::default(),
             supported_version: kingbus_base::version::Version::LAST,
+            is_named_stream: false,
+            upgraded_unix_s: None,
         };
         let mut writing = LogWriter {
             node: Node::new(config, Recovered::default()),
@@ -157,7 +159,6 @@ impl LogWriter {
             )
             | Effect::Serving(_)
             | Effect::Members(_)
-            | Effect::ClusterVersion(_)
             | Effect::Accounts(_)
             | Effect::Event(_) => {}
             Effect::Peer(_) | Effect::Replica(_) => unreachable!("a node alone, without replicas"),

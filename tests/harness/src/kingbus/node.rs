@@ -279,16 +279,13 @@ impl Node {
         self.status()?["speaks"].as_u64()
     }
 
-    /// Waits until it has a leader, and the highest cluster version that this binary supports.
+    /// Waits until it has a leader and a cluster version at which it takes commands.
     pub fn wait_ready(&self) {
-        let what = format!(
-            "node {} has a leader and cluster version {}",
-            self.id,
-            Version::LAST
-        );
+        let what = format!("node {} has a leader and a cluster version", self.id);
         wait::until(&what, || {
-            self.status()
-                .filter(|status| status["leader"].is_u64() && status["speaks"] == Version::LAST.0)
+            let status = self.status()?;
+            let is_current = status["speaks"].as_u64()? >= Version::MINIMUM.0.into();
+            (status["leader"].is_u64() && is_current).then_some(())
         });
     }
 

@@ -2,17 +2,23 @@
 //! not compile until it has a version.
 
 use kingbus_base::version::{Unreadable, Version};
+use kingbus_protocol::compression::CompressionSettings;
+use kingbus_protocol::encryption::Encryption;
 
 use super::{v1, v2, v3, v4, v5, v6};
 use crate::chunk::BODY_BYTES_MAX;
 use crate::state::base::Base;
 use crate::state::catalog::{Command, KIND, SourceDefinition};
+use crate::state::cdc::{CdcChange, SinkChange};
+use crate::state::delivery::DeliveryChange;
 use crate::state::failover_state::FailoverChange;
 use crate::state::safeguards::SafeguardChange;
+use crate::state::stale_tables::Sweep;
+use crate::state::streams::{RegistryChange, StreamChange};
 
 impl Command {
     /// Encodes the body of an entry: kind 2, the version, then the command (postcard). Uses the
-    /// oldest version that can represent the command.
+    /// oldest format that can represent the command.
     pub fn encode(&self) -> Vec<u8> {
         match self.clone() {
             Command::SetSource {
@@ -29,7 +35,10 @@ impl Command {
                 }
             }
             Command::Purge { by, number, base } => purge(by, number, &base),
-            Command::SetClusterVersion(version) => set_cluster_version(version),
+            // A binary that does not support the version must be unable to read this entry.
+            Command::SetClusterVersion(version) => {
+                tagged(version, v6::Command::SetClusterVersion(version))
+            }
             Command::Refuse(refusal) => second(v2::Command::Refuse((&refusal).into())),
             Command::Skip(gtids) => second(v2::Command::Skip(gtids)),
             Command::Account { by, number, change } => {
@@ -53,17 +62,8 @@ impl Command {
             Command::UpdateSource { by, number, update } => {
                 third(v3::Command::UpdateSource { by, number, update })
             }
-            Command::Cdc { by, number, change } => match change.version() {
-                Version::FOURTH => fourth(v4::Command::Cdc { by, number, change }),
-                Version::FIFTH => fifth(v5::Command::Cdc { by, number, change }),
-                Version::SIXTH => tagged(Version::SIXTH, v6::Command::Cdc { by, number, change }),
-                Version(other) => unreachable!("version {other} has no format for this change"),
-            },
-            Command::Registry { by, number, change } => match change.version() {
-                Version::FOURTH => fourth(v4::Command::Registry { by, number, change }),
-                Version::FIFTH => fifth(v5::Command::Registry { by, number, change }),
-                Version(other) => unreachable!("version {other} has no format for this change"),
-            },
+            Command::Cdc { by, number, change } => cdc(by, number, change),
+            Command::Registry { by, number, change } => registry(by, number, change),
             Command::Place(placement) => fourth(v4::Command::Place(placement)),
             Command::Safeguard { by, number, change } => match change {
                 SafeguardChange::ExpectVoters(_)
@@ -75,12 +75,16 @@ impl Command {
                 | SafeguardChange::Released(_)
                 | SafeguardChange::ConfirmSource
                 | SafeguardChange::ExpectSemiSync
-                | SafeguardChange::RoleUnpersisted(_) => tagged(
-                    Version::SIXTH,
-                    v6::Command::Safeguard { by, number, change },
-                ),
+                | SafeguardChange::RoleUnpersisted(_) => {
+                    sixth(v6::Command::Safeguard { by, number, change })
+                }
             },
         }
+    }
+
+    /// Returns the lowest cluster version at which it may be proposed.
+    pub fn version(&self) -> Version {
+        Version(self.encode()[1])
     }
 
     /// Whether the command fits in a log entry. A larger one could be written but not read back.
@@ -94,29 +98,30 @@ impl Command {
             return Err("the entry is not a command".into());
         };
         let (version, body) = super::version("a command", body, 1, supported_version)?;
-        match version {
-            Version::FIRST => super::decode::<v1::Command>(body).map(Command::from),
-            Version::SECOND => super::decode::<v2::Command>(body).map(Command::from),
-            Version::THIRD => super::decode::<v3::Command>(body).map(Command::from),
-            Version::FOURTH => super::decode::<v4::Command>(body).map(Command::from),
-            Version::FIFTH => super::decode::<v5::Command>(body).map(Command::from),
-            Version::SIXTH => super::decode::<v6::Command>(body).map(Command::from),
-            later => Err(Unreadable::later("a command", later, Version::SIXTH)),
+        match version.0 {
+            1 => super::decode::<v1::Command>(body).map(Command::from),
+            2 => super::decode::<v2::Command>(body).map(Command::from),
+            3 => super::decode::<v3::Command>(body).map(Command::from),
+            4 => super::decode::<v4::Command>(body).map(Command::from),
+            5 => super::decode::<v5::Command>(body).map(Command::from),
+            _ => super::decode::<v6::Command>(body).map(Command::from),
         }
     }
 }
 
 fn set_source(by: u64, number: u64, definition: Option<SourceDefinition>) -> Vec<u8> {
+    let has_options = |definition: &SourceDefinition| {
+        definition.compression != CompressionSettings::default()
+            || definition.encryption != Encryption::v1_default()
+    };
     match definition {
-        Some(definition) if definition.version() > Version::FIRST => {
-            second(v2::Command::SetSource {
-                by,
-                number,
-                definition: (&definition).into(),
-                compression: definition.compression,
-                encryption: definition.encryption,
-            })
-        }
+        Some(definition) if has_options(&definition) => second(v2::Command::SetSource {
+            by,
+            number,
+            definition: (&definition).into(),
+            compression: definition.compression,
+            encryption: definition.encryption,
+        }),
         Some(_) | None => first(v1::Command::SetSource {
             by,
             number,
@@ -126,57 +131,71 @@ fn set_source(by: u64, number: u64, definition: Option<SourceDefinition>) -> Vec
 }
 
 fn purge(by: u64, number: u64, base: &Base) -> Vec<u8> {
-    let applied = &base.applied;
-    if applied.cluster_version == Version::FIRST {
-        let base = Box::new(base.into());
-        return first(v1::Command::Purge { by, number, base });
-    }
-    let base = Box::new(base.into());
-    if let Some(extensions) = v6::Extensions::of(applied) {
-        let command = v6::Command::Purge {
-            by,
-            number,
-            base,
-            extensions,
-        };
-        return tagged(applied.cluster_version, command);
-    }
-    if let Some(extensions) = v5::Extensions::of(applied) {
-        return fifth(v5::Command::Purge {
-            by,
-            number,
-            base,
-            extensions,
-        });
-    }
-    if let Some(extensions) = v4::Extensions::of(applied) {
-        return fourth(v4::Command::Purge {
-            by,
-            number,
-            base,
-            extensions,
-        });
-    }
-    let extensions = v3::Extensions::of(applied);
-    if extensions.is_empty() {
-        return second(v2::Command::Purge { by, number, base });
-    }
-    third(v3::Command::Purge {
+    let command = v6::Command::Purge {
         by,
         number,
-        base,
-        extensions,
-    })
+        base: Box::new(base.into()),
+        extensions: v6::Extensions::of(&base.applied),
+    };
+    tagged(base.applied.cluster_version, command)
 }
 
-/// A binary that does not support the version must be unable to read this entry.
-fn set_cluster_version(version: Version) -> Vec<u8> {
-    match version.0 {
-        ..=2 => second(v2::Command::SetClusterVersion(version)),
-        3 => third(v3::Command::SetClusterVersion(version)),
-        4 => fourth(v4::Command::SetClusterVersion(version)),
-        5 => fifth(v5::Command::SetClusterVersion(version)),
-        6.. => tagged(version, v6::Command::SetClusterVersion(version)),
+fn cdc(by: u64, number: u64, change: Box<CdcChange>) -> Vec<u8> {
+    let is_of_topic = |change: &DeliveryChange| {
+        matches!(
+            change,
+            DeliveryChange::SetTopic { .. }
+                | DeliveryChange::EndRead {
+                    sweep: Sweep::ComparedTables,
+                    ..
+                }
+        )
+    };
+    match &*change {
+        CdcChange::SetQueryServer(_)
+        | CdcChange::SetIndexedTables(_)
+        | CdcChange::SavePosition(..)
+        | CdcChange::RequestSnapshot(..)
+        | CdcChange::AddSink(..)
+        | CdcChange::Sink(
+            _,
+            SinkChange::Configure(..)
+            | SinkChange::Pause
+            | SinkChange::Resume
+            | SinkChange::Reset(..)
+            | SinkChange::Remove
+            | SinkChange::Claim { .. }
+            | SinkChange::Renew { .. }
+            | SinkChange::Release { .. }
+            | SinkChange::Rewind { .. },
+        ) => fourth(v4::Command::Cdc { by, number, change }),
+        CdcChange::UpdateSink(_, update) if update.delivery.iter().any(is_of_topic) => {
+            sixth(v6::Command::Cdc { by, number, change })
+        }
+        CdcChange::UpdateSink(..) => fifth(v5::Command::Cdc { by, number, change }),
+    }
+}
+
+fn registry(by: u64, number: u64, change: Box<RegistryChange>) -> Vec<u8> {
+    match &*change {
+        RegistryChange::Create(_)
+        | RegistryChange::Zone(..)
+        | RegistryChange::Drain(..)
+        | RegistryChange::Restore(_)
+        | RegistryChange::Stream(
+            _,
+            _,
+            StreamChange::Delete
+            | StreamChange::Move { .. }
+            | StreamChange::Set { .. }
+            | StreamChange::Rebuild(_)
+            | StreamChange::Progress { .. },
+        ) => fourth(v4::Command::Registry { by, number, change }),
+        RegistryChange::Replace(_)
+        | RegistryChange::Merge(_)
+        | RegistryChange::Stream(_, _, StreamChange::Founded | StreamChange::Recreate(_)) => {
+            fifth(v5::Command::Registry { by, number, change })
+        }
     }
 }
 
@@ -185,10 +204,9 @@ fn change_failover(by: u64, number: u64, change: &FailoverChange) -> Vec<u8> {
         FailoverChange::Policy(policy) if policy.attaches => {
             third(v3::Command::SetPolicy { by, number, policy })
         }
-        FailoverChange::UpdatePolicy(update) => tagged(
-            Version::SIXTH,
-            v6::Command::UpdatePolicy { by, number, update },
-        ),
+        FailoverChange::UpdatePolicy(update) => {
+            sixth(v6::Command::UpdatePolicy { by, number, update })
+        }
         FailoverChange::Add(_)
         | FailoverChange::Remove(_)
         | FailoverChange::Policy(_)
@@ -220,7 +238,11 @@ fn fifth(command: v5::Command) -> Vec<u8> {
     super::encode(&[KIND, 5], &command)
 }
 
+fn sixth(command: v6::Command) -> Vec<u8> {
+    super::encode(&[KIND, 6], &command)
+}
+
 /// Later versions keep the format of version 6, under their own number.
 fn tagged(version: Version, command: v6::Command) -> Vec<u8> {
-    super::encode(&[KIND, version.0], &command)
+    super::encode(&[KIND, version.0.max(6)], &command)
 }

@@ -2,8 +2,8 @@
 //! from the in-memory types.
 //!
 //! Each version has its own module, whose formats never change: tests compare them with bytes
-//! written by the release that introduced them. So far, numbers, sets, UUIDs and index rows have
-//! the same format in all versions. State is written in the current cluster version.
+//! written by the release that introduced them. Each builds on the earlier ones, so version 6 writes
+//! most of them. Numbers, sets, UUIDs and index rows have the same format in all versions.
 
 mod command;
 pub(crate) mod v1;
@@ -16,6 +16,54 @@ pub(crate) mod v6;
 use kingbus_base::version::{Unreadable, Version};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+
+use super::applied::Applied;
+use super::legacy;
+
+/// A value that contains an applied state: a base, a checkpoint or the start of a log.
+pub(crate) trait State: Sized {
+    type V1: DeserializeOwned + Into<Self>;
+    type V2: DeserializeOwned + Into<Self>;
+
+    fn applied_mut(&mut self) -> Option<&mut Applied>;
+}
+
+/// Encodes a state in the layout of version 6, whatever its cluster version is. `first` is the prefix byte
+/// of version 1, and `body` contains the version 2 part of `applied`.
+pub(crate) fn encode_state(first: u8, body: &impl Serialize, applied: &Applied) -> Vec<u8> {
+    let version = applied.cluster_version.max(Version::MINIMUM);
+    encode(
+        &[first + version.0 - 1],
+        &(body, v6::Extensions::of(applied)),
+    )
+}
+
+/// Decodes a state of any version. `first` is the prefix byte of version 1.
+pub(crate) fn decode_state<T: State>(
+    what: &'static str,
+    bytes: &[u8],
+    first: u8,
+    supported_version: Version,
+) -> Result<T, Unreadable> {
+    let (version, body) = version(what, bytes, first, supported_version)?;
+    if version < Version::MINIMUM {
+        return legacy::layouts::decode(version, body);
+    }
+    decode_extended(body, v6::Extensions::restore)
+}
+
+/// Decodes the version 2 part of a state, and the extensions after it.
+pub(crate) fn decode_extended<T: State, E: DeserializeOwned>(
+    body: &[u8],
+    restore: fn(E, &mut Applied),
+) -> Result<T, Unreadable> {
+    let (part, extensions): (T::V2, E) = decode(body)?;
+    let mut state: T = part.into();
+    if let Some(applied) = state.applied_mut() {
+        restore(extensions, applied);
+    }
+    Ok(state)
+}
 
 /// Encodes `head` followed by `body` (postcard).
 pub(crate) fn encode(head: &[u8], body: &impl Serialize) -> Vec<u8> {

@@ -115,12 +115,8 @@ pub enum Command {
 }
 
 impl From<&applied::Applied> for Applied {
-    /// Omits the base if the state has a later version, whose format stores the base itself.
+    /// Omits the base, which the later formats store themselves.
     fn from(of: &applied::Applied) -> Applied {
-        let base = of
-            .base
-            .as_deref()
-            .filter(|_| of.cluster_version == Version::FIRST);
         Applied {
             index: of.index,
             executed: of.executed.clone(),
@@ -139,7 +135,7 @@ impl From<&applied::Applied> for Applied {
             members: members(&of.members),
             since_checkpoint: of.since_checkpoint,
             log_bytes: of.log_bytes,
-            base: base.map(|base| Box::new(Base::from(base))),
+            base: None,
             first_file: of.first_file.clone(),
         }
     }
@@ -180,7 +176,7 @@ impl From<Applied> for applied::Applied {
             log_bytes: is.log_bytes,
             base: is.base.map(|base| Box::new((*base).into())),
             first_file: is.first_file,
-            cluster_version: Version::FIRST,
+            cluster_version: Version(1),
             skipped: GtidSet::new(),
             ancestors: Vec::new(),
             schemas: None,
@@ -298,15 +294,6 @@ impl From<Vec<Member>> for Members {
     }
 }
 
-impl From<&base::Base> for Base {
-    fn from(of: &base::Base) -> Base {
-        Base {
-            applied: (&of.applied).into(),
-            term: of.term,
-        }
-    }
-}
-
 impl From<Base> for base::Base {
     fn from(is: Base) -> base::Base {
         base::Base {
@@ -316,13 +303,11 @@ impl From<Base> for base::Base {
     }
 }
 
-impl From<&index::Checkpoint> for Checkpoint {
-    fn from(of: &index::Checkpoint) -> Checkpoint {
-        Checkpoint {
-            applied: (&of.applied).into(),
-            segment: of.segment,
-            offset: of.offset,
-            terms: of.terms.clone(),
+impl From<LogStart> for crate::LogStart {
+    fn from(is: LogStart) -> crate::LogStart {
+        crate::LogStart {
+            first: is.first,
+            base: is.base.map(Into::into),
         }
     }
 }

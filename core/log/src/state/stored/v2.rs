@@ -400,6 +400,15 @@ impl From<&index::Checkpoint> for Checkpoint {
     }
 }
 
+impl From<LogStart> for crate::LogStart {
+    fn from(is: LogStart) -> crate::LogStart {
+        crate::LogStart {
+            first: is.first,
+            base: is.base.map(Into::into),
+        }
+    }
+}
+
 impl From<Checkpoint> for index::Checkpoint {
     fn from(is: Checkpoint) -> index::Checkpoint {
         index::Checkpoint {

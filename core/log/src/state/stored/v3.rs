@@ -2,10 +2,8 @@
 //! content of the last transaction, the commit times of the current file, and standing down.
 //!
 //! State is stored as in version 2, followed by an [`Extension`] for the state and one for its base.
-//! They are omitted while they are all empty.
 
-use kingbus_base::version::{Unreadable, Version};
-use serde::de::DeserializeOwned;
+use kingbus_base::version::Version;
 use serde::{Deserialize, Serialize};
 
 use super::v2;
@@ -17,7 +15,7 @@ use crate::state::failover_state::{FailoverChange, Policy};
 use crate::state::intents::Intents;
 use crate::state::meta::LastTransaction;
 
-#[derive(Default, PartialEq, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Extension {
     attaches: bool,
     intents: Intents,
@@ -27,7 +25,7 @@ pub(crate) struct Extension {
 }
 
 /// The extensions of a state and of its base.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Serialize, Deserialize)]
 pub struct Extensions(Vec<Extension>);
 
 #[derive(Serialize, Deserialize)]
@@ -66,10 +64,6 @@ impl Extensions {
         Extensions(all.collect())
     }
 
-    pub fn is_empty(&self) -> bool {
-        self.0.iter().all(|one| *one == Extension::default())
-    }
-
     /// Completes a state that was decoded from its version 2 part.
     pub fn restore(self, applied: &mut Applied) {
         let mut extensions = self.0.into_iter();
@@ -90,28 +84,6 @@ impl Extension {
         applied.catalog.stood_down = self.stood_down;
         applied.last = self.last.or(applied.last);
         applied.commit_times = self.commit_times;
-    }
-}
-
-/// Encodes a state of version 2 or later. `first` is the prefix byte of version 1, and `body`
-/// contains the version 2 part of `applied`.
-pub(crate) fn encode(first: u8, body: &impl Serialize, applied: &Applied) -> Vec<u8> {
-    let bytes = super::encode(&[first + applied.cluster_version.0 - 1], body);
-    match Extensions::of(applied) {
-        extensions if extensions.is_empty() => bytes,
-        extensions => super::encode(&bytes, &extensions),
-    }
-}
-
-/// Decodes the output of [`encode`], without its prefix byte.
-pub(crate) fn decode<T: DeserializeOwned>(
-    version: Version,
-    body: &[u8],
-) -> Result<(T, Extensions), Unreadable> {
-    match super::decode(body) {
-        Ok(value) => Ok((value, Extensions::default())),
-        Err(_) if version >= Version::THIRD => super::decode(body),
-        Err(error) => Err(error),
     }
 }
 

@@ -2,12 +2,10 @@
 //! server, snapshots, sinks and streams.
 //!
 //! State is stored as in version 3, followed by an [`Extension`] for the state and one for its base.
-//! They are omitted while they are all empty.
 
 use std::collections::BTreeMap;
 
-use kingbus_base::version::{Unreadable, Version};
-use serde::de::DeserializeOwned;
+use kingbus_base::version::Version;
 use serde::{Deserialize, Serialize};
 
 use super::{v2, v3};
@@ -18,7 +16,7 @@ use crate::state::cdc::{self, CdcChange, ConsumerState, QueryServer, Rejection, 
 use crate::state::schemas::Tracking;
 use crate::state::streams::{Placement, Registry, RegistryChange};
 
-#[derive(Default, PartialEq, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Extension {
     schema_tracking: Tracking,
     cdc: Cdc,
@@ -26,7 +24,7 @@ pub(crate) struct Extension {
     placement: Placement,
 }
 
-#[derive(Default, PartialEq, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 pub struct Cdc {
     query_server: Option<QueryServer>,
     consumers: BTreeMap<String, ConsumerState>,
@@ -62,14 +60,7 @@ pub enum Command {
 }
 
 impl Extensions {
-    /// Returns `None` if version 3 can represent the state.
-    pub fn of(applied: &Applied) -> Option<Extensions> {
-        let all = Extensions::new(applied);
-        let is_needed = all.1.iter().any(|one| *one != Extension::default());
-        is_needed.then_some(all)
-    }
-
-    pub(super) fn new(applied: &Applied) -> Extensions {
+    pub fn of(applied: &Applied) -> Extensions {
         let base = applied.base.as_ref().map(|base| &base.applied);
         let all = [applied].into_iter().chain(base).map(|applied| Extension {
             schema_tracking: applied.schema_tracking,
@@ -100,34 +91,6 @@ impl Extension {
         applied.catalog.cdc = self.cdc.into();
         applied.catalog.registry = self.registry;
         applied.catalog.placement = self.placement;
-    }
-}
-
-/// Encodes a state of version 2 or later. `first` is the prefix byte of version 1, and `body`
-/// contains the version 2 part of `applied`.
-pub(crate) fn encode(first: u8, body: &impl Serialize, applied: &Applied) -> Vec<u8> {
-    let Some(extensions) = Extensions::of(applied) else {
-        return v3::encode(first, body, applied);
-    };
-    assert!(
-        applied.cluster_version >= Version::FOURTH,
-        "the state needs cluster version 4"
-    );
-    super::encode(
-        &[first + applied.cluster_version.0 - 1],
-        &(body, extensions),
-    )
-}
-
-/// Decodes the output of [`encode`], without its prefix byte.
-pub(crate) fn decode<T: DeserializeOwned>(
-    version: Version,
-    body: &[u8],
-) -> Result<(T, Extensions), Unreadable> {
-    match v3::decode(version, body) {
-        Ok((value, extensions)) => Ok((value, Extensions(extensions, Vec::new()))),
-        Err(_) if version >= Version::FOURTH => super::decode(body),
-        Err(error) => Err(error),
     }
 }
 

@@ -2,13 +2,11 @@
 //! the members that have moved to another address, and more changes of the registry.
 //!
 //! State is stored as in version 4, followed by the deliveries and moved members of it and its base.
-//! They are omitted while there are none.
 
 use std::collections::BTreeMap;
 
 use kingbus_base::types::NodeId;
-use kingbus_base::version::{Unreadable, Version};
-use serde::de::DeserializeOwned;
+use kingbus_base::version::Version;
 use serde::{Deserialize, Serialize};
 
 use super::{v2, v4};
@@ -54,15 +52,7 @@ pub enum Command {
 }
 
 impl Extensions {
-    /// Returns `None` if version 4 can represent the state.
-    pub fn of(applied: &Applied) -> Option<Extensions> {
-        let all = Extensions::new(applied);
-        let Extensions(_, deliveries, moved) = &all;
-        let is_empty = deliveries.iter().all(BTreeMap::is_empty) && moved.iter().all(Vec::is_empty);
-        (!is_empty).then_some(all)
-    }
-
-    pub(super) fn new(applied: &Applied) -> Extensions {
+    pub fn of(applied: &Applied) -> Extensions {
         let of = |applied: &Applied| applied.catalog.cdc.deliveries.clone();
         let of_base = applied.base.as_ref().map(|base| of(&base.applied));
         let deliveries = [of(applied), of_base.unwrap_or_default()];
@@ -74,7 +64,7 @@ impl Extensions {
             moved_ids(&applied.members),
             moved_in_base.unwrap_or_default(),
         ];
-        Extensions(v4::Extensions::new(applied), deliveries, moved)
+        Extensions(v4::Extensions::of(applied), deliveries, moved)
     }
 
     /// Completes a state that was decoded from its version 2 part.
@@ -87,37 +77,6 @@ impl Extensions {
             base.applied.catalog.cdc.deliveries = of_base;
             base.applied.members.set_moved(&moved_in_base);
         }
-    }
-}
-
-/// Encodes a state of version 2 or later. `first` is the prefix byte of version 1, and `body`
-/// contains the version 2 part of `applied`.
-pub(crate) fn encode(first: u8, body: &impl Serialize, applied: &Applied) -> Vec<u8> {
-    let Some(extensions) = Extensions::of(applied) else {
-        return v4::encode(first, body, applied);
-    };
-    assert!(
-        applied.cluster_version >= Version::FIFTH,
-        "the state needs cluster version 5"
-    );
-    super::encode(
-        &[first + applied.cluster_version.0 - 1],
-        &(body, extensions),
-    )
-}
-
-/// Decodes the output of [`encode`], without its prefix byte.
-pub(crate) fn decode<T: DeserializeOwned>(
-    version: Version,
-    body: &[u8],
-) -> Result<(T, Extensions), Unreadable> {
-    match v4::decode(version, body) {
-        Ok((value, earlier)) => Ok((
-            value,
-            Extensions(earlier, Default::default(), Default::default()),
-        )),
-        Err(_) if version >= Version::FIFTH => super::decode(body),
-        Err(error) => Err(error),
     }
 }
 

@@ -1,13 +1,12 @@
 //! Defines the stored formats of cluster version 6, which adds tagged fields.
 //!
-//! State is stored as in version 5 with nothing omitted, followed by a list of fields for the state and one
+//! State is stored as in version 5, followed by a list of fields for the state and one
 //! for its base. A field that has its default value is not listed, so a later version adds a field without
 //! changing this layout.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kingbus_base::version::{Unreadable, Version};
-use serde::de::DeserializeOwned;
+use kingbus_base::version::Version;
 use serde::{Deserialize, Serialize};
 
 use super::{v2, v5};
@@ -87,7 +86,7 @@ impl Field {
             | Field::HeldBack(_)
             | Field::EarlierReasons(_)
             | Field::SinkTopics(_)
-            | Field::SemiSyncExpected => Version::SIXTH,
+            | Field::SemiSyncExpected => Version(6),
         }
     }
 
@@ -157,15 +156,13 @@ impl Field {
 }
 
 impl Extensions {
-    /// Returns `None` before cluster version 6.
-    pub fn of(applied: &Applied) -> Option<Extensions> {
-        let fields = Field::list(applied);
+    pub fn of(applied: &Applied) -> Extensions {
         let base_fields = applied.base.as_ref().map(|base| Field::list(&base.applied));
-        (applied.cluster_version >= Version::SIXTH).then(|| Extensions {
-            earlier: v5::Extensions::new(applied),
-            fields,
+        Extensions {
+            earlier: v5::Extensions::of(applied),
+            fields: Field::list(applied),
             base_fields: base_fields.unwrap_or_default(),
-        })
+        }
     }
 
     /// Completes a state that was decoded from its version 2 part.
@@ -180,35 +177,6 @@ impl Extensions {
             }
         }
     }
-}
-
-/// Encodes a state of version 2 or later. `first` is the prefix byte of version 1, and `body`
-/// contains the version 2 part of `applied`.
-pub(crate) fn encode(first: u8, body: &impl Serialize, applied: &Applied) -> Vec<u8> {
-    let Some(extensions) = Extensions::of(applied) else {
-        return v5::encode(first, body, applied);
-    };
-    super::encode(
-        &[first + applied.cluster_version.0 - 1],
-        &(body, extensions),
-    )
-}
-
-/// Decodes the output of [`encode`], without its prefix byte.
-pub(crate) fn decode<T: DeserializeOwned>(
-    version: Version,
-    body: &[u8],
-) -> Result<(T, Extensions), Unreadable> {
-    if version >= Version::SIXTH {
-        return super::decode(body);
-    }
-    let (value, earlier) = v5::decode(version, body)?;
-    let extensions = Extensions {
-        earlier,
-        fields: Vec::new(),
-        base_fields: Vec::new(),
-    };
-    Ok((value, extensions))
 }
 
 impl From<Command> for catalog::Command {

@@ -23,7 +23,6 @@ use kingbus_api::dump_errors::DumpError;
 use kingbus_api::states::ReplicaState;
 use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{Coordinate, Index, Slice, Span, TICK_MS, Tick};
-use kingbus_base::version::Version;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_binlog::scn::Scn;
 use kingbus_log::chunk::{Part, Transaction};
@@ -73,15 +72,14 @@ impl<'a> View<'a> {
         }
     }
 
-    /// Returns the GTIDs with the source's UUID that a client has and the cluster does not. Empty
-    /// before cluster version 2, which introduced querying the source.
+    /// Returns the GTIDs with the source's UUID that a client has and the cluster does not.
     fn ahead(&self, executed: &GtidSet) -> GtidSet {
         match &self.applied.catalog.identity {
-            Some(identity) if self.applied.cluster_version >= Version::SECOND => {
+            Some(identity) => {
                 let own = executed.of_uuid(identity.server_uuid);
                 own.minus(&self.applied.executed)
             }
-            Some(_) | None => GtidSet::new(),
+            None => GtidSet::new(),
         }
     }
 

@@ -8,7 +8,6 @@ use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::sink_settings::SinkSettings;
 use kingbus_avro::avro_schema;
 use kingbus_base::invalid::InvalidValue;
-use kingbus_base::version::Version;
 use kingbus_cdc::{StreamOptions, connect_schemas};
 use kingbus_schema::{Name, Selection};
 use kingbus_sink::{AvroNames, Config, initialize};
@@ -104,7 +103,7 @@ async fn stream_options(
         topic_prefix: wanted.topic_prefix.clone(),
         ..SinkSettings::default()
     };
-    initialize(&mut settings, Version(status.cluster_version));
+    initialize(&mut settings);
     let config = Config::new(DEFAULT_PREFIX, settings)?;
     Ok((config.stream, config.avro_names))
 }

@@ -3,7 +3,6 @@
 use kingbus_admin_api::cdc::SinkDetails;
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::stream_position::StreamPosition;
-use kingbus_base::version::Version;
 use kingbus_cdc_runtime::sinks::config_of;
 use kingbus_mysql::Observation;
 use kingbus_schema::SourceTraits;
@@ -17,8 +16,7 @@ use crate::Port;
 pub(super) async fn load(port: &Port, name: &str) -> Result<(Box<Assignment>, Config), Refusal> {
     let node = port.node().await?;
     let catalog = node.catalog().await?;
-    let version = Version(node.current_status().await?.cluster_version);
-    let stored = Assignment::of(&catalog, name, version).ok_or_else(not_found)?;
+    let stored = Assignment::of(&catalog, name).ok_or_else(not_found)?;
     let config = config_of(name, &stored.sink, &port.keys).map_err(Refusal::unavailable)?;
     Ok((stored, config))
 }

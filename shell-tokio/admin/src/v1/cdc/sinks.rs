@@ -11,11 +11,10 @@ use kingbus_admin_api::cdc::{NewSink, SinkDetails, SinkReset, StaleSelection, Ve
 use kingbus_api::cdc::SinkStatus;
 use kingbus_api::doctor::Diagnosis;
 use kingbus_api::input::position::Position;
-use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_api::refusal::Refusal;
 use kingbus_api::sink_settings::SinkSettings;
 use kingbus_api::sink_tables::{TableSet, VerifiedTable};
 use kingbus_api::stream_position::{Job, Progress, StreamPosition};
-use kingbus_base::version::Version;
 use kingbus_binlog::scn::Scn;
 use kingbus_cdc_runtime::changes::Streams;
 use kingbus_cdc_runtime::sinks;
@@ -25,9 +24,7 @@ use kingbus_platform::os;
 use kingbus_schema::{History, Selection, SourceTraits};
 use kingbus_sink::needs::Needs;
 use kingbus_sink::worker::TICK_MS;
-use kingbus_sink::{
-    Config, LEASE_MS, TRANSIT_MS_MAX, check_name, initialize, merge, requests, required_version,
-};
+use kingbus_sink::{Config, LEASE_MS, TRANSIT_MS_MAX, check_name, initialize, merge, requests};
 use tokio::time::{sleep, timeout};
 
 use super::sink_details::{describe, load};
@@ -63,8 +60,7 @@ pub(crate) async fn create(port: &Port, new: NewSink) -> Result<SinkDetails, Fai
     check_name(&name)?;
     checked_history(port, &settings).await?;
     let mut settings = merge(&SinkSettings::default(), &settings)?;
-    let cluster_version = port.node().await?.current_status().await?.cluster_version;
-    initialize(&mut settings, Version(cluster_version));
+    initialize(&mut settings);
     let generates = settings.url.is_some() && settings.secret.is_none();
     let generated = generates.then(|| settings.secret.insert(random_key()).clone());
     let (definition, config) = define(port, &name, settings).await?;
@@ -120,7 +116,7 @@ pub(crate) async fn plan_change(
         changed.tables.is_some() || changed.unset.iter().flatten().any(|name| name == "tables"),
         history.as_deref(),
     );
-    Ok(CdcChange::of_sink(name, update, stored.cluster_version))
+    Ok(CdcChange::UpdateSink(name.to_owned(), update))
 }
 
 pub(crate) async fn reset(
@@ -136,12 +132,8 @@ pub(crate) async fn reset(
         None => return Err("give after, snapshot, or both".into()),
     };
     let start = checkpoint(&streams, position, snapshot.then_some(&config)).await?;
-    port.change_cdc(CdcChange::of_sink(
-        &name,
-        requests::reset(&stored, start),
-        stored.cluster_version,
-    ))
-    .await
+    let update = requests::reset(&stored, start);
+    port.change_cdc(CdcChange::UpdateSink(name, update)).await
 }
 
 pub(crate) async fn test(
@@ -247,11 +239,6 @@ pub(crate) async fn define(
 ) -> Result<(SinkDefinition, Arc<Config>), Failure> {
     if settings.mask_columns.is_some() {
         settings.mask_key.get_or_insert_with(random_key);
-    }
-    let version = required_version(&settings);
-    if port.node().await?.current_status().await?.cluster_version < version.0 {
-        let text = format!("These settings need cluster version {version}. Upgrade all nodes.");
-        return Err(Refusal::new(ErrorCode::UpgradeRequired, text).into());
     }
     Ok(sinks::define(name, settings, &port.keys).await?)
 }

@@ -109,6 +109,12 @@ pub(crate) async fn expect(
         .await
 }
 
+pub(crate) async fn finalize_upgrade(port: Port) -> Result<Json<Done>, Response> {
+    info!("request to finalize the upgrade");
+    port.done(|node| async move { node.finalize_upgrade().await })
+        .await
+}
+
 pub(crate) async fn rejoin(port: Port) -> Result<Json<Done>, Response> {
     info!("request to rejoin the cluster with a new disk");
     port.done(|requests| async move { requests.rejoin().await })

@@ -222,11 +222,7 @@ impl Port {
         let Some(change) = ArchiveId::reserve(&found, self.host.lock().view().registry()) else {
             return Ok(());
         };
-        match self.node().await?.change_registry(Box::new(change)).await {
-            // Streams can be created during a rolling upgrade.
-            Err(refusal) if refusal.code == ErrorCode::UpgradeRequired => Ok(()),
-            result => result,
-        }
+        self.node().await?.change_registry(Box::new(change)).await
     }
 
     /// Plans a change on the current registry and commits it. The next request to this node sees it.

@@ -13,7 +13,6 @@ use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::streams::DEFAULT;
 use kingbus_base::invalid::InvalidValue;
 use kingbus_base::sealed::Sealed;
-use kingbus_base::version::Version;
 use kingbus_cdc_runtime::sinks::brokers;
 use kingbus_log::state::catalog::Catalog;
 use kingbus_log::state::streams::Stream;
@@ -107,7 +106,6 @@ struct Snapshot {
     catalog: Catalog,
     /// Its entry in the registry.
     stream: Option<Stream>,
-    cluster_version: Version,
     keys: Keys,
 }
 
@@ -149,7 +147,6 @@ impl Snapshot {
             name: name.to_owned(),
             catalog: node.catalog().await?,
             stream,
-            cluster_version: Version(node.current_status().await?.cluster_version),
             keys: keys.clone(),
         })
     }
@@ -184,7 +181,6 @@ impl Snapshot {
                 None if self.is_missing() => Registration::Missing,
                 None => Registration::Default,
             },
-            cluster_version: self.cluster_version,
             secrets: self,
         }
     }

@@ -251,12 +251,6 @@ pub(crate) async fn switch(port: Port, body: JsonBody<NewSwitch>) -> Result<Star
             .await
             .map_err(|_| Refusal::unavailable("the node is not responding"))?;
         match node.failover(request).await {
-            Err(refusal) if new.dry_run && refusal.code == ErrorCode::UpgradeRequired => {
-                return Ok(
-                    "The leader's checks need all nodes to be upgraded, and were skipped.\n"
-                        .to_owned(),
-                );
-            }
             Ok(()) if new.dry_run => {
                 return Ok(DRY_RUN_PASSED.to_owned());
             }

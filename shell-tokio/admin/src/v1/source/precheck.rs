@@ -7,8 +7,7 @@ use axum::response::Response;
 use kingbus_admin_api::source::{Precheck, leaders_source};
 use kingbus_api::failover::CheckCode;
 use kingbus_api::refusal::{ErrorCode, Refusal};
-use kingbus_failover::{Request, Role, judge_test};
-use kingbus_ingest::test_settings;
+use kingbus_failover::Role;
 use kingbus_log::state::catalog::SourceDefinition;
 use tracing::warn;
 
@@ -112,14 +111,7 @@ impl Port {
         replaces_working: bool,
     ) -> Result<(), Response> {
         let node = self.node().await.map_err(node_refusal)?;
-        let tested = match node.failover(Request::Test(Box::new(new.clone()))).await {
-            Err(refusal) if refusal.code == ErrorCode::UpgradeRequired => {
-                let stored = self.status().await?.executed.flavor();
-                judge_test(test_settings(&node, new, &self.keys).await, stored)
-            }
-            tested => tested,
-        };
-        let Err(Refusal { code, text, .. }) = tested else {
+        let Err(Refusal { code, text, .. }) = node.test_login(new).await else {
             return Ok(());
         };
         let text = text

@@ -11,7 +11,6 @@ use kingbus_admin_api::endpoints;
 use kingbus_api::schema::KnownTable;
 use kingbus_archive::Backup;
 use kingbus_archive_storage::{BackupDownload, Bucket};
-use kingbus_base::version::Version;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::failover_state;
 use kingbus_restore::load::{self, Load};
@@ -238,9 +237,6 @@ impl<'a> Job<'a> {
     pub(crate) fn expected_tables(&self) -> Result<Vec<KnownTable>> {
         const UNKNOWN: &str = "the schema history has no tables at this point";
         let client = &self.access.client;
-        // An older node would list today's tables.
-        let version = Version(fetch_status(client)?.status.cluster_version);
-        anyhow::ensure!(version >= Version::SIXTH, "not all nodes are upgraded");
         let wanted = WantedTables {
             tables: None,
             scn: Some(self.point.last.as_ref().context(UNKNOWN)?.scn.0),

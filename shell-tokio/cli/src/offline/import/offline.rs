@@ -7,7 +7,6 @@ use anyhow::{Context as _, Result, bail, ensure};
 use kingbus_api::facts::SourceFacts;
 use kingbus_api::refusal::Refusal;
 use kingbus_api::retention::Limits;
-use kingbus_api::states::NodeRole;
 use kingbus_api::status::Status;
 use kingbus_archive::Import;
 use kingbus_base::sealed::Sealed;
@@ -127,13 +126,11 @@ impl OfflineNode {
         })
     }
 
-    /// Waits until the node leads at the newest cluster version.
+    /// Waits until the node leads, and has applied its whole log.
     async fn lead(&mut self) -> Result<()> {
         self.until(|this| {
             let status = this.status();
-            status.role == NodeRole::Leader
-                && status.applied == status.last
-                && status.cluster_version == status.supported_version
+            status.is_ready_leader() && status.applied == status.last
         })
         .await
     }

@@ -1,31 +1,25 @@
-//! Tests failover during a rolling upgrade, when the log can store only a `Switch`.
+//! Tests failover during a rolling upgrade, and with a `Switch` of version 2 in the log.
 
-use kingbus_api::failover::Fence;
-use kingbus_api::refusal::ErrorCode;
-use kingbus_base::types::NodeId;
 use kingbus_base::version::Version;
-use kingbus_failover::{Request, Switchover};
-use kingbus_log::members::MemberChange;
-use kingbus_log::state::failover_state::{FailoverChange, Policy, Server, Switch};
+use kingbus_log::state::failover_state::{FailoverChange, Server, Switch};
 use kingbus_mysql::Action;
-use kingbus_node::io::AdminInput;
 
-use super::topology::{DB1, DB2, OLD_NODE, Topology};
+use super::topology::{DB1, DB2, Topology};
 
 #[test]
 fn switchover_completes() {
-    let mut topology = Topology::new(Version::SECOND);
+    let mut topology = Topology::new(Version::MINIMUM);
     topology.switch_until_fenced();
     topology.wait(3_000);
     topology.assert_source(DB2);
     assert!(topology.server(DB1).seen.is_fenced());
     assert_eq!(topology.server(DB2).seen.channels, Some(Vec::new()));
-    assert_eq!(topology.version(), Version::SECOND);
+    assert_eq!(topology.version(), Version::MINIMUM);
 }
 
 #[test]
 fn leader_is_lost_at_each_step_of_a_switchover() {
-    for version in [Version::SECOND, Version::THIRD] {
+    for version in [Version::MINIMUM, Version::LAST] {
         for steps in 0.. {
             assert!(steps < 100, "the switchover does not complete");
             let mut topology = Topology::new(version);
@@ -42,7 +36,7 @@ fn leader_is_lost_at_each_step_of_a_switchover() {
 
 /// Returns a cluster whose leader has stored this switch to [`DB2`], and has done nothing else.
 fn with_switch(left: bool, fences: bool, stays: bool) -> Topology {
-    let mut topology = Topology::new(Version::SECOND);
+    let mut topology = Topology::new(Version::MINIMUM);
     let to = Server {
         host: DB2.to_owned(),
         port: 3306,
@@ -109,60 +103,5 @@ fn new_leader_unfences_the_source_of_an_abandoned_switch() {
     let mut topology = with_switch(false, true, true);
     topology.server(DB1).execute(&Action::Fence);
     take_over(&mut topology);
-    topology.assert_source(DB1);
-}
-
-#[test]
-fn intents_reach_the_log_when_the_version_rises() {
-    let mut topology = Topology::new(Version::SECOND);
-    topology.switch_until_fenced();
-    topology.wait(3_000);
-    assert_ne!(topology.leader, OLD_NODE);
-    let changes = vec![MemberChange::Remove(NodeId(OLD_NODE))];
-    topology
-        .request(AdminInput::ChangeMembers { token: 1, changes })
-        .expect("the old node is removed");
-    topology.cluster.machines.remove(&OLD_NODE);
-    topology.wait(3_000);
-    assert_eq!(topology.version(), Version::LAST);
-
-    // Only the log can tell the next leader that it has to keep the former source read-only.
-    topology.transfer_leadership();
-    topology.wait(1_000);
-    assert_eq!(topology.failover_status().fence, Some(Fence::ReadOnly));
-    topology.server(DB1).execute(&Action::Unfence);
-    topology.wait(10_000);
-    topology.assert_source(DB2);
-}
-
-#[test]
-fn options_of_version_3_are_refused() {
-    let mut topology = Topology::new(Version::SECOND);
-    let switchover = |force, attaches| AdminInput::Failover {
-        token: 1,
-        request: Request::Switchover(Switchover {
-            is_dry_run: false,
-            to: None,
-            force,
-            attaches,
-        }),
-    };
-    let change = FailoverChange::Policy(Policy {
-        attaches: true,
-        ..Policy::default()
-    });
-    for request in [
-        switchover(true, false),
-        switchover(false, true),
-        AdminInput::Failover {
-            token: 1,
-            request: Request::SkipHook,
-        },
-        AdminInput::ChangeFailover { token: 1, change },
-    ] {
-        let code = topology.request(request).map_err(|refusal| refusal.code);
-        assert_eq!(code, Err(ErrorCode::UpgradeRequired));
-    }
-    topology.wait(3_000);
     topology.assert_source(DB1);
 }
