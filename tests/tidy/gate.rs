@@ -37,7 +37,7 @@ cargo() {
 fn run(scratch: &Scratch, script: &str, variables: &[(&str, &str)]) -> (String, bool) {
     let logs = scratch.directory("logs");
     let script = format!(
-        "set -euo pipefail; . ci/lib/sections; . ci/lib/nextest; {NEXTEST}\n\
+        "set -euo pipefail; . ci/lib/sections; . ci/lib/nextest; . ci/lib/once; {NEXTEST}\n\
          sections() {{ {script}; }}; run_logged \"$1\" 'All passed' sections"
     );
     let output = Command::new("bash")
@@ -99,6 +99,27 @@ fn test_is_traced_to_its_package() {
     }; section a"#;
     let (log, _) = run(&Scratch::new("gate-packages"), script, &[]);
     assert!(log.contains("=== a\nkingbus-tidy\n\n"), "{log}");
+}
+
+#[test]
+fn result_is_reused_only_if_it_passed_with_the_same_inputs() {
+    let scratch = Scratch::new("gate-once");
+    let script = r#"cache=$CACHE; input=$cache/input; check() { echo "ran $1"; passed=1; grep -q good "$input"; }
+        section_a() { once "$input" -- check "$1"; }
+        echo bad >"$input"; section a 1; section a 1
+        echo good >"$input"; section a 2; section a 2; section a 3
+        echo also good >"$input"; section a 3; KINGBUS_REUSE=0 section a 3"#;
+    let cache = scratch.directory("cache");
+    let variables = [
+        ("CACHE", cache.to_str().expect("UTF-8")),
+        ("KINGBUS_REUSE", "1"),
+    ];
+    let (log, _) = run(&scratch, script, &variables);
+    let runs: Vec<_> = log
+        .lines()
+        .filter_map(|it| it.strip_prefix("ran "))
+        .collect();
+    assert_eq!(runs, ["1", "1", "2", "3", "3", "3"], "{log}");
 }
 
 #[test]
