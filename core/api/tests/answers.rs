@@ -210,6 +210,11 @@ fn commits_are_protected_only_on_current_evidence() {
                 "No leader: 2 of 3",
             ),
             (
+                |c| drop(c.status.nodes.remove(0)),
+                "warning Unknown",
+                "no report from the leader",
+            ),
+            (
                 |c| c.status.nodes[2].silent_ms = 5_000,
                 "warning Protected",
                 "one more failure",

@@ -437,7 +437,7 @@ fn semi_sync_of_a_standby_is_not_weakened_in_silence() {
         Some(REPL),
     );
     assert!(output.contains("--semi-sync=false"), "{output}");
-    node.wait_output(&["status"], "either kingbus or");
+    node.wait_output(&["status"], "not guaranteed");
     node.succeeds(&["source", "set", "--semi-sync=false"]);
     node.wait_output_without(
         &["doctor"],

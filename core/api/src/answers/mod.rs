@@ -63,10 +63,15 @@ string_enum! {
 impl Answers {
     pub fn of(status: &Status, archive: &ArchiveState) -> Answers {
         let evidence = Evidence::of(status);
+        let ask = |answer: fn(&Evidence<'_>) -> StatusAnswer| {
+            evidence
+                .without_report()
+                .unwrap_or_else(|| answer(&evidence))
+        };
         Answers {
-            writer: writer::answer(&evidence),
-            commits: commits::answer(&evidence),
-            failover: failover::answer(&evidence),
+            writer: ask(writer::answer),
+            commits: ask(commits::answer),
+            failover: ask(failover::answer),
             restore: restore::answer(&evidence, archive),
         }
     }
@@ -90,6 +95,15 @@ impl<'a> Evidence<'a> {
             has_leader: reported.is_some(),
             source: reported.unwrap_or(&status.source),
         }
+    }
+
+    /// Returns the answer of a node that has a leader but no report from it, as just after a start.
+    fn without_report(&self) -> Option<StatusAnswer> {
+        let leader = self.status.leader?;
+        let has_reported = |node: &NodeReport| node.node == leader && node.report.is_some();
+        let text = format!("This node has no report from the leader, node {leader}, yet.");
+        (!self.status.nodes.iter().any(has_reported))
+            .then(|| StatusAnswer::new(Level::Warning, "Unknown").detail(text))
     }
 
     /// Returns the source's `HOST:PORT`. An import is recorded as a source with the port 0.
