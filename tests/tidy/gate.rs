@@ -104,7 +104,8 @@ fn test_is_traced_to_its_package() {
 #[test]
 fn result_is_reused_only_if_it_passed_with_the_same_inputs() {
     let scratch = Scratch::new("gate-once");
-    let script = r#"cache=$CACHE; input=$cache/input; check() { echo "ran $1"; passed=1; grep -q good "$input"; }
+    let script = r#"cache=$CACHE; input=$cache/input
+        check() { echo "ran $1"; passed=1; grep -q good "$input"; }
         section_a() { once "$input" -- check "$1"; }
         echo bad >"$input"; section a 1; section a 1
         echo good >"$input"; section a 2; section a 2; section a 3
