@@ -173,8 +173,10 @@ impl Kind {
             Kind::OlderVersion => (
                 "older-program",
                 Notice,
-                "Features of the newer version stay disabled until the upgrade is finalized.",
-                "Complete the rolling upgrade, then run `kingbus upgrade finalize`.",
+                "The upgrade cannot be finalized. A node that does not support the cluster version \
+                 receives no binlog.",
+                "Install the new release on those nodes. If the upgrade is then pending, run \
+                 `kingbus upgrade finalize`.",
             ),
             Kind::UpgradePending => (
                 "upgrade-pending",

@@ -5,7 +5,7 @@ use kingbus_api::refusal::ErrorCode;
 use kingbus_base::types::NodeId;
 use kingbus_base::version::Version;
 use kingbus_log::members::MemberChange;
-use kingbus_node::io::{AdminEffect, AdminInput, Input};
+use kingbus_node::io::{AdminEffect, AdminInput, Input, PeerInput};
 
 use crate::support::member;
 use crate::support::nodes::{Cluster, UPGRADED_UNIX_S};
@@ -22,6 +22,7 @@ fn new_cluster_starts_at_the_version_that_all_founders_support() {
 fn version_rises_only_when_the_upgrade_is_finalized() {
     for node in [1, 2] {
         let mut cluster = pending();
+        assert_eq!(request(&mut cluster, node, true), Ok(()));
         cluster.wait(60_000);
         assert_eq!(version(&mut cluster), Version::MINIMUM);
         for _ in ["first", "again"] {
@@ -36,11 +37,36 @@ fn finalize_is_refused_while_a_member_is_older_or_down() {
     let (mut older, mut down) = (mixed(), pending());
     let (id, address) = (NodeId(4), "n4".to_owned());
     assert_eq!(down.change(1, MemberChange::Add { id, address }), Ok(()));
-    for node in [1, 2] {
-        assert_eq!(finalize(&mut older, node), Err(ErrorCode::UpgradeRequired));
-        assert_eq!(finalize(&mut down, node), Err(ErrorCode::Unavailable));
+    for (node, is_dry_run) in [(1, true), (1, false), (2, true), (2, false)] {
+        assert_eq!(
+            request(&mut older, node, is_dry_run),
+            Err(ErrorCode::UpgradeRequired)
+        );
+        assert_eq!(
+            request(&mut down, node, is_dry_run),
+            Err(ErrorCode::Unavailable)
+        );
         assert_eq!(down.status(node).cluster_version, Version::MINIMUM.0);
     }
+}
+
+#[test]
+fn finalize_is_refused_as_soon_as_a_member_has_stopped() {
+    let mut cluster = pending();
+    cluster.machines.remove(&2);
+    cluster.tell(1, Input::Peer(PeerInput::Unreachable(NodeId(2))));
+    assert_eq!(request(&mut cluster, 1, true), Err(ErrorCode::Unavailable));
+}
+
+#[test]
+fn member_that_is_too_old_for_the_cluster_is_named() {
+    let mut cluster = Cluster::founded();
+    let (leader, follower) = cluster.roles();
+    let old = cluster.machines.get_mut(&follower).expect("it runs");
+    old.claimed_version = Some(Version::MINIMUM);
+    cluster.wait(5_000);
+    let text = cluster.alert(leader, Kind::OlderVersion).expect("an alert");
+    assert!(text.contains("cannot replicate"), "{text}");
 }
 
 #[test]
@@ -120,7 +146,15 @@ fn version(cluster: &mut Cluster) -> Version {
 }
 
 fn finalize(cluster: &mut Cluster, node: u64) -> Result<(), ErrorCode> {
-    cluster.tell(node, Input::Admin(AdminInput::FinalizeUpgrade { token: 2 }));
+    request(cluster, node, false)
+}
+
+fn request(cluster: &mut Cluster, node: u64, is_dry_run: bool) -> Result<(), ErrorCode> {
+    let token = 2;
+    cluster.tell(
+        node,
+        Input::Admin(AdminInput::FinalizeUpgrade { token, is_dry_run }),
+    );
     cluster.wait(1_000);
     match cluster.machines.get_mut(&node).expect("it runs").told.pop() {
         Some(AdminEffect::Done { .. }) => Ok(()),

@@ -55,6 +55,7 @@ pub const CHANGE_MEMBERS: Endpoint<(), (), Vec<Change>, Done> = at("POST /member
 pub const CHECK_MEMBERS: Endpoint<(), (), Vec<Change>, Done> = at("POST /v1/members/check");
 pub const EXPECT_VOTERS: Endpoint<(), (), ExpectedVoters, Done> = at("PUT /v1/members/expected");
 pub const FINALIZE_UPGRADE: Endpoint<(), (), (), Done> = at("POST /v1/upgrade/finalize");
+pub const CHECK_FINALIZE: Endpoint<(), (), (), Done> = at("POST /v1/upgrade/finalize/check");
 pub const REJOIN: Endpoint<(), (), (), Done> = at("POST /v1/rejoin");
 pub const TRANSFER_LEADERSHIP: Endpoint<(), (), LeaderTransfer, NewLeader> =
     at("POST /v1/leader/transfer");

@@ -385,6 +385,11 @@ fn v1_routes() -> Vec<Route> {
             "Raises the cluster version once all nodes are upgraded. No node can be rolled back afterwards",
         ),
         declared(
+            endpoints::CHECK_FINALIZE,
+            members::check_finalize,
+            "Fails if a member would prevent finalizing the upgrade. Changes nothing",
+        ),
+        declared(
             endpoints::CHECK_MEMBERS,
             members::check,
             "Fails if a stream would prevent this membership change. Changes nothing",

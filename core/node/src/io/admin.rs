@@ -180,7 +180,7 @@ pub enum AdminInput {
     /// The alerts about the archive's backups, in place of the earlier ones. There is no response.
     BackupAlerts(Vec<(Kind, String)>),
     /// Raise the cluster version to the highest that this binary supports, which rules out a rollback.
-    FinalizeUpgrade { token: u64 },
+    FinalizeUpgrade { token: u64, is_dry_run: bool },
     /// In a named stream, adopt the version of the default stream. There is no response.
     AdoptVersion(Version),
 }

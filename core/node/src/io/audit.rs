@@ -70,6 +70,9 @@ impl Action {
             AdminInput::ExpectVoters { count, .. } => {
                 (SET, format!("the expected number of voters to {count}"))
             }
+            AdminInput::FinalizeUpgrade {
+                is_dry_run: true, ..
+            } => return None,
             AdminInput::FinalizeUpgrade { .. } => {
                 (("finalize", "Finalized"), "the upgrade".to_owned())
             }

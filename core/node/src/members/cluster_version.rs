@@ -66,15 +66,15 @@ impl MembershipHandler<'_> {
         if node.applied.cluster_version >= version {
             return Ok(());
         }
+        if node.applied.is_upgrading() {
+            let text = "This node has no leader yet. Try again.";
+            return Err(Refusal::new(ErrorCode::NoLeader, text));
+        }
+        if let Some(older) = older_members(node, self.peers, version) {
+            let text = format!("{older} an older version. Upgrade all nodes first.");
+            return Err(Refusal::new(ErrorCode::UpgradeRequired, text));
+        }
         for id in node.members().iter().map(|member| member.id) {
-            if self
-                .peers
-                .supported_version(node, id)
-                .is_some_and(|known| known < version)
-            {
-                let text = format!("Node {id} runs an older version. Upgrade it first.");
-                return Err(Refusal::new(ErrorCode::UpgradeRequired, text));
-            }
             if !self.peers.has_reported_version(node, id) {
                 return Err(Refusal::unavailable(format!(
                     "Node {id} is unreachable, and may come back with an older version. Start it, or \
@@ -140,7 +140,7 @@ impl MembershipHandler<'_> {
     }
 }
 
-/// Names the members whose binary is older than `version`.
+/// Starts a sentence about the members whose binary is older than `version`, such as "Nodes 2 and 3 run".
 pub(crate) fn older_members(node: &NodeState, peers: &Peers, version: Version) -> Option<String> {
     let is_older = |id: &_| {
         peers
@@ -153,7 +153,10 @@ pub(crate) fn older_members(node: &NodeState, peers: &Peers, version: Version) -
         .map(|member| member.id)
         .filter(is_older);
     let older: Vec<String> = older.map(|id| id.to_string()).collect();
-    (!older.is_empty()).then(|| older.join(", "))
+    Some(match older.split_last()? {
+        (only, []) => format!("Node {only} runs"),
+        (last, others) => format!("Nodes {} and {last} run", others.join(", ")),
+    })
 }
 
 /// Describes an upgrade that should have been finalized by now.

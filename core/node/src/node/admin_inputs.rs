@@ -53,9 +53,10 @@ impl Node {
             AdminInput::ExpectVoters { token, count } => {
                 self.membership_handler().expect_voters(token, count)
             }
-            AdminInput::FinalizeUpgrade { token } => {
+            AdminInput::FinalizeUpgrade { token, is_dry_run } => {
                 // A leader with the previous binary would not understand the request.
                 match self.membership_handler().check_finalize() {
+                    Ok(()) if is_dry_run => self.request_handler().answer_done(token),
                     Ok(()) => self.execute_or_forward(token, LeaderRequest::FinalizeUpgrade),
                     Err(refusal) => self.request_handler().answer(token, Some(refusal)),
                 }

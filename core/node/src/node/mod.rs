@@ -100,6 +100,7 @@ impl Node {
             Input::Tick => self.tick(),
             Input::Peer(PeerInput::Message(envelope)) => self.peer_message(envelope),
             Input::Peer(PeerInput::Unreachable(peer)) => {
+                self.peers.expire_version(peer);
                 self.replication_handler().peer_unreachable(peer)
             }
             Input::Peer(PeerInput::Link(state)) => self.replication_handler().link_reported(state),

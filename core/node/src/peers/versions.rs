@@ -16,8 +16,9 @@ const REPORTED_MS_MAX: u64 = 2_500;
 /// The versions that the members support.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Versions {
-    /// The highest supported version that each other member last reported, and when.
-    known: BTreeMap<NodeId, (Version, Tick)>,
+    /// The highest supported version that each other member last reported, and when, unless it has been
+    /// unreachable since.
+    known: BTreeMap<NodeId, (Version, Option<Tick>)>,
     /// Describes data from a leader that this binary cannot read.
     outdated: Option<String>,
 }
@@ -38,13 +39,19 @@ impl Peers {
     /// Whether a member's version is current. One that is offline now may come back with its previous
     /// binary.
     pub(crate) fn has_reported_version(&self, node: &NodeState, id: NodeId) -> bool {
-        let reported = self.versions.known.get(&id);
-        id == node.config.id
-            || reported.is_some_and(|(_, at)| at.after_ms(REPORTED_MS_MAX) >= node.now)
+        let reported = self.versions.known.get(&id).and_then(|(_, at)| *at);
+        id == node.config.id || reported.is_some_and(|at| at.after_ms(REPORTED_MS_MAX) >= node.now)
+    }
+
+    /// Records that a member may have stopped.
+    pub(crate) fn expire_version(&mut self, id: NodeId) {
+        if let Some((_, at)) = self.versions.known.get_mut(&id) {
+            *at = None;
+        }
     }
 
     pub(crate) fn record_version(&mut self, node: &NodeState, envelope: &Envelope) {
-        let reported = (envelope.supported_version, node.now);
+        let reported = (envelope.supported_version, Some(node.now));
         let known = self.versions.known.insert(envelope.from, reported);
         if known.is_none() {
             let members = node.members();

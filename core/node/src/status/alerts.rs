@@ -97,12 +97,14 @@ impl Reporter<'_> {
         if let Some(text) = self.health.archive_corruption() {
             add(Kind::ArchiveCorrupt, text.to_owned());
         }
-        let unsupported = older_members(self.node, self.peers, Version::MINIMUM);
+        let required = self.node.applied.cluster_version.max(Version::MINIMUM);
+        let unsupported = older_members(self.node, self.peers, required);
         if let Some(older) = &unsupported {
-            let text = format!(
-                "Node {older} runs a version before 1.2, which this one does not work with. Upgrade all \
-                 nodes to 1.2 first"
-            );
+            let text = if required == Version::MINIMUM {
+                format!("{older} a version before 1.2, and cannot work with the upgraded nodes")
+            } else {
+                format!("{older} a version that is too old for this cluster, and cannot replicate")
+            };
             add(Kind::OlderVersion, text);
         }
         if corrupt.is_none() && self.consensus.is_ready_leader(self.node) {
@@ -118,7 +120,7 @@ impl Reporter<'_> {
             let version = self.node.config.supported_version;
             if let Some(older) = older_members(self.node, self.peers, version) {
                 if unsupported.is_none() {
-                    let text = format!("An older kingbus version is running on node {older}");
+                    let text = format!("{older} an older version of kingbus");
                     add(Kind::OlderVersion, text);
                 }
             } else if let Some(text) = overdue_upgrade(self.node) {

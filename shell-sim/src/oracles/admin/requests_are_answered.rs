@@ -68,7 +68,7 @@ impl Requests {
             | AdminInput::ChangeRegistry { token, .. }
             | AdminInput::ForgetReplica { token, .. }
             | AdminInput::ExpectVoters { token, .. }
-            | AdminInput::FinalizeUpgrade { token }
+            | AdminInput::FinalizeUpgrade { token, .. }
             | AdminInput::Failover { token, .. }
             | AdminInput::SetLimits { token, .. }
             | AdminInput::Schemas { token }

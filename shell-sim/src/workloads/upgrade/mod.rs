@@ -176,7 +176,10 @@ fn finalize(env: &mut Env<'_>, node: usize) {
     if env.nodes[node].supported_version < Version::LAST {
         return;
     }
-    let request = |token| AdminInput::FinalizeUpgrade { token };
+    let request = |token| AdminInput::FinalizeUpgrade {
+        token,
+        is_dry_run: false,
+    };
     env.query(node, 0, request, |_: &mut Upgrade, env, reply| {
         if refusal(&reply).is_some() {
             env.probes.hit("finalize_refused");

@@ -71,13 +71,15 @@ impl FinalizeArgs {
             return Err(Refusal::new(ErrorCode::UpgradeRequired, text).into());
         }
         if from < to {
+            let client = self.cluster.client()?;
+            client.call(&endpoints::CHECK_FINALIZE)?;
             let effect = format!(
                 "This raises the cluster version from {from} to {to}. No node can be rolled back then.\n"
             );
             if !self.confirm.insist("Finalize the upgrade?", &effect)? {
                 return Ok(());
             }
-            self.cluster.client()?.call(&endpoints::FINALIZE_UPGRADE)?;
+            client.call(&endpoints::FINALIZE_UPGRADE)?;
         }
         await_streams(&fleet, to)?;
         let text = if from < to {

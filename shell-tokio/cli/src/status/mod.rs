@@ -67,7 +67,10 @@ impl StatusArgs {
         let mut client = self.node.client()?;
         let colours = std::io::stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none();
         let describe = |client: &Client, status: &NodeStatus| match &status.overview {
-            Some(all) => streams::overview(all, colours) + &text::upgrade(&status.status),
+            Some(all) => {
+                let version = text::version(&status.status);
+                format!("{}\nversion   {version}\n", streams::overview(all, colours))
+            }
             None => text::status(
                 status,
                 client.get(&endpoints::ARCHIVE).ok().as_ref(),

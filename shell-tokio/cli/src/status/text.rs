@@ -344,16 +344,8 @@ fn shortened(gtids: &str) -> String {
     }
 }
 
-/// Formats a line about an unfinished upgrade, or nothing.
-pub(super) fn upgrade(status: &Status) -> String {
-    match status.cluster_version < status.supported_version {
-        true => format!("\nversion   {}\n", version(status)),
-        false => String::new(),
-    }
-}
-
 /// Formats the cluster version, and what remains to be done in an upgrade.
-fn version(status: &Status) -> String {
+pub(super) fn version(status: &Status) -> String {
     let Status {
         cluster_version,
         supported_version,
@@ -363,7 +355,7 @@ fn version(status: &Status) -> String {
         return format!("cluster version {cluster_version}");
     }
     if *cluster_version < Version::MINIMUM.0 {
-        return "not current yet; the first leader sets the cluster version".to_owned();
+        return "unknown until this node has a leader".to_owned();
     }
     let older = status.members.iter().filter_map(|member| {
         let is = member

@@ -396,8 +396,8 @@ impl NodeHandle {
             .await
     }
 
-    pub async fn finalize_upgrade(&self) -> Result<(), Refusal> {
-        self.request(|token| AdminInput::FinalizeUpgrade { token })
+    pub async fn finalize_upgrade(&self, is_dry_run: bool) -> Result<(), Refusal> {
+        self.request(|token| AdminInput::FinalizeUpgrade { token, is_dry_run })
             .await
     }
 

@@ -111,7 +111,12 @@ pub(crate) async fn expect(
 
 pub(crate) async fn finalize_upgrade(port: Port) -> Result<Json<Done>, Response> {
     info!("request to finalize the upgrade");
-    port.done(|node| async move { node.finalize_upgrade().await })
+    port.done(|node| async move { node.finalize_upgrade(false).await })
+        .await
+}
+
+pub(crate) async fn check_finalize(port: Port) -> Result<Json<Done>, Response> {
+    port.done(|node| async move { node.finalize_upgrade(true).await })
         .await
 }
 
