@@ -277,7 +277,7 @@ fn interrupted_restore_never_passes_its_target_and_resumes() {
     });
     assert_fails(
         restore(node, &server, &["--through", &last]),
-        &["is running"],
+        &["is being changed by another kingbus command"],
     );
 
     // The mistake arrives while the channel is connected, and the server restarts with its relay log.
