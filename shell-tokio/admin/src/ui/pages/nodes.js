@@ -51,7 +51,8 @@ function ownPanel(status) {
       ['Raft term', String(status.term)],
       ['Raft log', `last ${last}, committed ${commit}, applied ${applied}`],
       ['Cluster version', status.speaks + 1 !== status.knows ? `${status.speaks}`
-        : `${status.speaks}. Upgrade to ${status.knows} pending: once all nodes are upgraded, run kingbus upgrade finalize`],
+        : `${status.speaks}. Upgrade to ${status.knows} pending: once all nodes are upgraded, run `
+          + 'kingbus upgrade finalize'],
       ['Scrub', `${scrub.percent}% of the current pass${lastPass}`],
       ['Repairs since start', String(repaired)],
     ]),
