@@ -91,7 +91,7 @@ fn from_1_1_is_refused_and_loses_nothing_if_it_is_done_anyway() {
         node.program.clone_from(&new);
         node.start();
         if nth == 0 {
-            node.wait_output(&["status"], "runs a version before 1.2");
+            node.wait_output(&["status"], "a version before 1.2");
             assert!(!node.serves());
         } else {
             node.wait_ready();
