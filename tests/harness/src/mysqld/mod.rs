@@ -155,6 +155,8 @@ impl Server {
             let mib = REDO_LOG_MIB.load(Ordering::Relaxed);
             command.arg(format!("--innodb-redo-log-capacity={mib}M"));
         }
+        // A server that had this port before may have been killed, and its process ID may still be in use.
+        self.remove_socket();
         command.args([
             format!("--datadir={directory}/data"),
             format!("--socket={}", self.socket().display()),
@@ -196,6 +198,12 @@ impl Server {
         fs::remove_dir_all(&data).expect("it has data");
         copy_directory(&template::directory(self.version, &[]), &data)
             .expect("a copy of the template");
+    }
+
+    fn remove_socket(&self) {
+        let socket = self.socket();
+        let _ = fs::remove_file(socket.with_extension("sock.lock"));
+        let _ = fs::remove_file(socket);
     }
 
     fn wait_ready(&mut self) {
@@ -451,9 +459,7 @@ impl Server {
 impl Drop for Server {
     fn drop(&mut self) {
         self.process = None;
-        let socket = self.socket();
-        let _ = fs::remove_file(socket.with_extension("sock.lock"));
-        let _ = fs::remove_file(socket);
+        self.remove_socket();
     }
 }
 
