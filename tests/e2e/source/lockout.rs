@@ -48,14 +48,13 @@ fn slow_named_stream_has_spares_and_checks_its_servers() {
     Clients::prepare(&other);
     source.semi_sync_on();
     let configure = |command: &str, server: &Server| {
-        let line = format!(
-            "{command} --host 127.0.0.1 --port {} --user {REPL}",
-            server.port()
-        );
+        let line = format!("{command} 127.0.0.1:{}", server.port());
         cluster.nodes[0].command(&line.split(' ').collect::<Vec<_>>(), Some(REPL))
     };
     wait::until("the stream exists", || {
-        configure("streams add shard", &source).1.then_some(())
+        configure(&format!("streams add shard --user {REPL} --host"), &source)
+            .1
+            .then_some(())
     });
     source.run(&[INSERT]);
     let (output, succeeded) = configure("candidates add --stream shard", &other);
