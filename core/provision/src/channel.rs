@@ -5,7 +5,7 @@ use kingbus_base::sql::string_without_escapes as quoted;
 use kingbus_log::state::failover_state::Server;
 use kingbus_mysql::{Action, Channel, Observation, StoreAccount, Threads, on};
 
-use crate::error::Error;
+use crate::error::{Error, Problem};
 use crate::plan::{Plan, Statement, statements_of};
 use crate::settings;
 use crate::world::{Login, World};
@@ -68,7 +68,7 @@ impl Redirect<'_> {
         let mut statements: Vec<Statement> =
             self.net_timeout().into_iter().map(Into::into).collect();
         statements.push(self.login());
-        let rest = [self.tls(plan), self.failover(world, plan)?].concat();
+        let rest = [self.tls(plan)?, self.failover(world, plan)?].concat();
         statements.extend(rest.into_iter().map(Statement::from));
         let upstreams: Vec<String> = self.upstreams.iter().map(Server::to_string).collect();
         plan.sql(
@@ -104,16 +104,27 @@ impl Redirect<'_> {
         })
     }
 
-    fn tls(&self, plan: &mut Plan) -> Vec<String> {
+    fn tls(&self, plan: &mut Plan) -> Result<Vec<String>, Error> {
         let server = self.server;
         let verifies = self.current.is_some_and(|channel| channel.verifies_source);
         let verify = "SSL_VERIFY_SERVER_CERT = 1";
         if let Ca::Path(ca) = &self.settings.ca {
-            return vec![self.change(&["SSL = 1", &format!("SSL_CA = {}", quoted(ca)), verify])];
+            return Ok(vec![self.change(&[
+                "SSL = 1",
+                &format!("SSL_CA = {}", quoted(ca)),
+                verify,
+            ])]);
         }
         if verifies && self.keeps_ca && self.settings.ca == Ca::Unchanged {
             // On MariaDB, the login's options turn it off.
-            return Vec::from_iter(self.seen.is_mariadb().then(|| self.change(&[verify])));
+            return Ok(Vec::from_iter(
+                self.seen.is_mariadb().then(|| self.change(&[verify])),
+            ));
+        }
+        // MariaDB's default verification needs no CA, and works only between MariaDB servers.
+        let is_default = self.seen.is_mariadb() && !self.current.is_some_and(|one| one.has_ca);
+        if verifies && !is_default && self.settings.ca == Ca::Unchanged {
+            return Err(Problem::OtherCaNeeded.of(server));
         }
         plan.notes.push(if self.seen.dialect().has_modern_tls {
             format!(
@@ -128,7 +139,7 @@ impl Redirect<'_> {
             channel: self.name.to_owned(),
             keeps_certificate: true,
         });
-        statements_of(clear.as_slice(), self.seen.dialect())
+        Ok(statements_of(clear.as_slice(), self.seen.dialect()))
     }
 
     fn fails_over(&self) -> bool {

@@ -77,9 +77,13 @@ pub enum Problem {
     #[error(
         "has {unknown} binlog reader(s) that kingbus cannot identify, among: {readers}. One that lags would \
          fail after the switch to GTIDs. Name each replica with --replica, and stop the other readers or add \
-         --ignore-readers."
+         --ignore-readers.{guesses}"
     )]
-    UnknownReaders { unknown: usize, readers: String },
+    UnknownReaders {
+        unknown: usize,
+        readers: String,
+        guesses: String,
+    },
     #[error(
         "is not replicating, and could not resume after the switch to GTIDs. Start its replication first."
     )]
@@ -176,6 +180,11 @@ pub enum Problem {
          path of the CA again, or `none`."
     )]
     CaNeeded,
+    #[error(
+        "verifies the certificate of its current source, and would not verify the new one. Give \
+         --replication-ca the path of the new source's CA on that host, or `none` to stop verifying."
+    )]
+    OtherCaNeeded,
     #[error(
         "has no TLS 1.2, which the nodes require, so it cannot verify their certificates. Upgrade it, or \
          give `--replication-ca none` for an unencrypted connection."

@@ -49,6 +49,9 @@ fn replica_moves_only_if_that_gives_it_the_sources_data() {
         replica_status(replica, "Source_SSL_Verify_Server_Cert"),
         "Yes"
     );
+    operator
+        .run(&detach)
+        .expect(1, "would not verify the new one");
     set.wait_ready(1);
     operator
         .run(&format!("replicas rebuild {} --yes", address(replica)))

@@ -28,6 +28,9 @@ fn slow_switch_stops_for_unknown_readers_and_unsafe_statements() {
         ]);
         let mut operator = Operator::new(&scratch, version);
         let prepare = format!("source prepare --host {} --watch 1s", address(&source));
+        let guess = format!("may be at: {}.", address(&replica));
+        operator.run(&prepare).expect(1, &guess);
+        let prepare = format!("{prepare} --replica {}", address(&replica));
         operator.run(&prepare).expect(1, "KINGBUS_SOURCE_PASSWORD");
         operator.export("KINGBUS_SOURCE_PASSWORD", r#"it's a "secret" \n"#);
 
@@ -48,7 +51,7 @@ fn slow_switch_stops_for_unknown_readers_and_unsafe_statements() {
         }
 
         replica.run_translated(&["STOP REPLICA SQL_THREAD"]);
-        let prepare = format!("{prepare} --ignore-readers --replica {}", address(&replica));
+        let prepare = format!("{prepare} --ignore-readers");
         operator.run(&prepare).expect(1, "is not replicating");
         replica.run_translated(&["START REPLICA"]);
 

@@ -17,7 +17,7 @@ use crate::world::World;
 /// Enables GTIDs on a source and its replicas, creates kingbus's account, and installs the plugins.
 pub struct Prepare {
     pub source: Server,
-    /// Those that may not be found otherwise.
+    /// The only other servers that it logs in to.
     pub replicas: Vec<Server>,
     pub account: Account,
     /// How long to look for statements that GTIDs do not allow.
@@ -55,6 +55,10 @@ impl Prepare {
                 ));
             }
             plan.notes.extend(restart_note(server, seen));
+        }
+        if let Some(text) = topology.unnamed_replicas(world)? {
+            let advice = "To prepare a MySQL replica too, name it with --replica.";
+            plan.notes.push(format!("{text} {advice}"));
         }
         self.account.plan(world, &topology, &mut plan)?;
         Ok(plan)

@@ -92,8 +92,8 @@ pub(super) fn plan(
         );
     }
     plan.notes.push(
-        "Only connected replicas were found. One that is stopped or offline cannot resume after the switch, \
-         so start it first."
+        "A replica that is stopped or offline cannot resume after the switch. Start it, and name it with \
+         --replica."
             .to_owned(),
     );
     plan.notes.push(

@@ -1,4 +1,9 @@
-//! Finds a source's replicas, and their replicas.
+//! Arranges a source and the replicas that the operator has named.
+//!
+//! It logs in to no other server. Any binlog reader can register any port, and the login would send the
+//! administrator's password there.
+
+use std::collections::BTreeSet;
 
 use kingbus_log::state::failover_state::Server;
 use kingbus_mysql::{Channel, Observation, Reader, on};
@@ -7,6 +12,9 @@ use crate::error::{Error, Problem};
 use crate::world::World;
 
 const MEMBERS_MAX: usize = 256;
+
+/// The most addresses that a message suggests.
+const GUESSES_MAX: usize = 16;
 
 /// The source comes first, and each replica follows its own source.
 #[derive(Clone)]
@@ -35,11 +43,8 @@ impl Topology {
         while next < members.len().min(MEMBERS_MAX) {
             let upstream = members[next].clone();
             let is_below = |member: &Member| member.channel_from(&upstream).is_some();
-            let mut replicas: Vec<Member> =
+            let replicas: Vec<Member> =
                 unplaced.extract_if(.., |member| is_below(member)).collect();
-            let known: Vec<&Member> = members.iter().chain(&replicas).collect();
-            let connected = upstream.connected_replicas(world, &known)?;
-            replicas.extend(connected.into_iter().filter(is_below));
             for replica in replicas {
                 if members
                     .iter()
@@ -76,10 +81,33 @@ impl Topology {
             if readers.len() > known {
                 let unknown = readers.len() - known;
                 let readers = Reader::list(&readers);
-                return Err(Problem::UnknownReaders { unknown, readers }.of(&member.server));
+                let guesses = self.unnamed_replicas(world)?;
+                let guesses = guesses.map_or_else(String::new, |text| format!(" {text}"));
+                return Err(Problem::UnknownReaders {
+                    unknown,
+                    readers,
+                    guesses,
+                }
+                .of(&member.server));
             }
         }
         Ok(())
+    }
+
+    /// Suggests the addresses of the replicas that have registered with a member, and were not named.
+    pub(crate) fn unnamed_replicas(&self, world: &mut dyn World) -> Result<Option<String>, Error> {
+        let mut guesses = BTreeSet::new();
+        for member in &self.members {
+            guesses.extend(member.guess_replicas(world, &self.members)?);
+        }
+        let guesses = guesses.iter().take(GUESSES_MAX).map(Server::to_string);
+        let guesses: Vec<String> = guesses.collect();
+        Ok((!guesses.is_empty()).then(|| {
+            format!(
+                "Replicas that were not named may be at: {}.",
+                guesses.join(", ")
+            )
+        }))
     }
 }
 
@@ -96,27 +124,20 @@ impl Member {
         channels.find(|channel| channel.source_uuid == Some(upstream.seen.uuid))
     }
 
-    /// A replica registers its server ID and its port, but usually no host. That is therefore looked for
-    /// among the hosts that read the binlog.
-    fn connected_replicas(
+    /// A replica registers its server ID and its port, but usually no host. That may be any of the hosts that
+    /// read the binlog.
+    fn guess_replicas(
         &self,
         world: &mut dyn World,
-        known: &[&Member],
-    ) -> Result<Vec<Member>, Error> {
+        known: &[Member],
+    ) -> Result<Vec<Server>, Error> {
         let query = if self.seen.release().has_replica_keywords() {
             "SHOW REPLICAS"
         } else {
             "SHOW SLAVE HOSTS"
         };
-        let mut registered = on(world, &self.server).rows(query)?;
-        registered.sort();
-        let mut hosts: Vec<String> = on(world, &self.server)
-            .readers()?
-            .iter()
-            .map(bracketed)
-            .collect();
-        hosts.sort();
-        hosts.dedup();
+        let registered = on(world, &self.server).rows(query)?;
+        let readers = on(world, &self.server).readers()?;
         let mut found = Vec::new();
         for row in &registered {
             let [id, _, port, ..] = row.as_slice() else {
@@ -131,14 +152,8 @@ impl Member {
             {
                 continue;
             }
-            found.extend(hosts.iter().find_map(|host| {
-                let server = Server {
-                    host: host.clone(),
-                    port,
-                };
-                let member = Member::observe(world, &server).ok()?;
-                (member.seen.server_id() == Some(id)).then_some(member)
-            }));
+            let hosts = readers.iter().map(bracketed);
+            found.extend(hosts.map(|host| Server { host, port }));
         }
         Ok(found)
     }

@@ -37,7 +37,7 @@ pub(crate) struct PrepareArgs {
     /// Its TCP port [default: 3306]
     #[arg(long)]
     port: Option<u16>,
-    /// A replica that is not found otherwise, such as one that is stopped. Can be repeated
+    /// A replica to prepare too. Repeat it for each one, including the replicas of replicas
     #[arg(long = "replica", value_name = "HOST[:PORT]", value_parser = server)]
     replicas: Vec<Server>,
     /// The account to create for kingbus, with the password in KINGBUS_SOURCE_PASSWORD [default: that of
