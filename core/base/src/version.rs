@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | 1 to 5 | 0.1 to 1.1 | only read: see `legacy` in `kingbus-log` |
 //! | 6 | 1.2 | state with tagged fields |
-//! | 7 | 1.3 | health reports with tagged fields |
+//! | 7 | 1.3 | health reports with tagged fields; the CAs of servers and channels |
 //!
 //! The Raft log records the cluster version, and each message carries the sender's highest
 //! supported version. A node runs at [`Version::MINIMUM`] or [`Version::LAST`]. It writes nothing that

@@ -7,6 +7,7 @@ use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::Tick;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::failover_state::{CANDIDATES_MAX, Server};
+use kingbus_log::state::verification::ChannelCa;
 use kingbus_mysql::{
     Action, ChangeError, LOCK_WAIT_TIMEOUT, Lock, Observation, Subject, Unobserved, VisitResult,
 };
@@ -68,6 +69,8 @@ pub(crate) struct Watch {
     pub(crate) mismatch: Option<Mismatch>,
     /// Whether this leader has seen a reset that is not in the log yet.
     pub(crate) was_reset: bool,
+    /// How it last verified the nodes. The log has this only once the upgrade is finalized.
+    pub(crate) channel_ca: Option<ChannelCa>,
     pub(crate) account: Account,
     /// Its tables, if it is the source.
     pub(crate) listing: Option<Arc<Listing>>,

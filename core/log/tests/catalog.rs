@@ -12,13 +12,18 @@ use kingbus_log::state::failover_state::{CANDIDATES_MAX, Candidate, FailoverChan
 use kingbus_log::state::meta::Meta;
 use kingbus_log::state::safeguards::SafeguardChange;
 use kingbus_log::state::schemas::NewSchemas;
+use kingbus_log::state::verification::ServerCa;
 use raft::eraftpb::Entry;
 
 /// Returns the state after applying these commands as entries 2 and up.
 fn after(commands: impl IntoIterator<Item = Command>) -> Applied {
+    after_at(Version::LAST, commands)
+}
+
+fn after_at(version: Version, commands: impl IntoIterator<Item = Command>) -> Applied {
     let mut applied = Applied::default();
     for (index, command) in (1..).zip(
-        [Command::SetClusterVersion(Version::LAST)]
+        [Command::SetClusterVersion(version)]
             .into_iter()
             .chain(commands),
     ) {
@@ -259,4 +264,25 @@ fn semi_sync_is_expected_until_the_source_is_removed_or_not_acknowledged() {
         let safeguards = after(commands).catalog.safeguards;
         assert_eq!(safeguards.is_semi_sync_expected, is_expected);
     }
+}
+
+#[test]
+fn upgrade_exempts_only_the_servers_in_use_from_having_a_ca() {
+    let set = |host| Command::SetSource {
+        by: 1,
+        number: 1,
+        definition: Some(server(host, 3306)),
+    };
+    let commands = [
+        set("old"),
+        Command::Identify(Identity::default()),
+        Command::SetClusterVersion(Version::LAST),
+        set("new"),
+    ];
+    let cas = |applied: Applied| {
+        ["old", "new"].map(|host| applied.server_ca(&server(host, 3306).server()))
+    };
+    let upgraded = after_at(Version::MINIMUM, commands.clone());
+    assert_eq!(cas(upgraded), [Some(ServerCa::Exempt), None]);
+    assert_eq!(cas(after(commands)), [None, None]);
 }

@@ -124,6 +124,7 @@ pub(crate) fn state() -> Applied {
             is_source_unconfirmed: true,
             is_role_unpersisted: true,
             is_semi_sync_expected: true,
+            ..Safeguards::default()
         };
     };
     let mut applied = released_format_5::state();

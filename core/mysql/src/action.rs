@@ -7,6 +7,7 @@ use kingbus_base::injected::{Bug, injected};
 use kingbus_base::sql::string_without_escapes as quoted;
 use kingbus_binlog::gtid::{Gtid, Uuid};
 use kingbus_log::state::intents::{Persisted, SemiSyncSettings};
+use kingbus_log::state::verification::ChannelCa;
 use kingbus_source::Release;
 use serde::Serialize;
 
@@ -55,6 +56,8 @@ pub enum Action {
         channel: String,
         keeps_certificate: bool,
     },
+    /// Make a channel with a stopped receiver verify its source.
+    Verify(String, ChannelCa),
     /// Remove a stopped channel.
     Remove(String),
     /// Start a new binlog file, so that a later dump need not scan the current one.
@@ -162,6 +165,7 @@ impl Action {
                 channel,
                 keeps_certificate,
             } => clear_tls(channel, *keeps_certificate, dialect),
+            Action::Verify(name, ca) => verify(name, ca, dialect),
             Action::Start(name, threads) => {
                 format!("START {replica}{}{}", threads.sql(), dialect.channel(name))
             }
@@ -276,6 +280,18 @@ fn clear_tls(name: &str, keeps_certificate: bool, dialect: Dialect) -> String {
     )
 }
 
+fn verify(name: &str, ca: &ChannelCa, dialect: Dialect) -> String {
+    let (verb, source) = dialect.release.change_source();
+    format!(
+        "{verb} {source}_SSL = 1, {source}_SSL_CA = {}, {source}_SSL_CAPATH = {}, \
+         {source}_SSL_VERIFY_SERVER_CERT = {}{}",
+        quoted(&ca.file),
+        quoted(&ca.directory),
+        u8::from(ca.verifies_name),
+        dialect.channel(name)
+    )
+}
+
 /// An option of a channel without its prefix, and its value.
 type ChannelOption = (&'static str, String);
 
@@ -342,6 +358,7 @@ impl fmt::Display for Action {
             Action::ClearTls { channel, .. } => {
                 write!(f, "stop verifying certificates on channel {channel:?}")
             }
+            Action::Verify(name, _) => write!(f, "verify certificates on channel {name:?}"),
             Action::Start(name, _) => write!(f, "start channel {name:?}"),
             Action::Stop(name, _) => write!(f, "stop channel {name:?}"),
             Action::Connect(name)

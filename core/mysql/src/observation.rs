@@ -9,6 +9,7 @@ use kingbus_base::injected::{Bug, injected};
 use kingbus_binlog::Flavor;
 use kingbus_binlog::gtid::{Gtid, GtidSet, Uuid};
 use kingbus_log::state::intents::{ChannelGoal, Persisted, SemiSyncSettings};
+use kingbus_log::state::verification::ChannelCa;
 use kingbus_source::Release;
 use serde::{Deserialize, Serialize};
 
@@ -155,6 +156,8 @@ pub struct Channel {
     pub has_certificate: bool,
     /// Whether it names a CA. MariaDB can verify a certificate without one.
     pub has_ca: bool,
+    /// The options with which it verifies its source.
+    pub ca: Option<ChannelCa>,
     /// The transactions in its relay log.
     pub retrieved: GtidSet,
     /// Whether it finds its position by GTID. Otherwise MariaDB does not report `retrieved`.

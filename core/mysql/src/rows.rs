@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use kingbus_binlog::gtid::{GtidSet, Uuid};
+use kingbus_log::state::verification::ChannelCa;
 
 use crate::action::{CONNECT_RETRY, RETRY_COUNT};
 use crate::observation::{Channel, ClientSession, ObjectName, OpenWrites};
@@ -79,6 +80,7 @@ pub(crate) fn channel(row: &NamedRow<'_>) -> Option<Channel> {
     let read = (text("source_log_file"), text("read_source_log_pos"));
     let applied = (text("relay_source_log_file"), text("exec_source_log_pos"));
     let has_ca = !options(row, &["source_ssl_ca_file", "source_ssl_ca_path"]).is_empty();
+    let verifies_name = text("source_ssl_verify_server_cert") == "Yes";
     let mut channel = Channel {
         name: text("channel_name").to_owned(),
         host: printable(text("source_host")),
@@ -95,7 +97,12 @@ pub(crate) fn channel(row: &NamedRow<'_>) -> Option<Channel> {
         skip_counter: 0,
         filters: options(row, &FILTERS),
         has_ca,
-        verifies_source: has_ca || text("source_ssl_verify_server_cert") == "Yes",
+        verifies_source: has_ca || verifies_name,
+        ca: (has_ca || verifies_name).then(|| ChannelCa {
+            file: text("source_ssl_ca_file").to_owned(),
+            directory: text("source_ssl_ca_path").to_owned(),
+            verifies_name,
+        }),
         has_certificate: !text("source_ssl_cert").is_empty(),
         retrieved: text("retrieved_gtid_set").parse::<GtidSet>().ok()?,
         auto_position: text("auto_position") == "1" || !matches!(text("using_gtid"), "" | "No"),

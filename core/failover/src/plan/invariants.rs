@@ -65,6 +65,7 @@ impl Planner<'_> {
             | Action::Start(..)
             | Action::Stop(..)
             | Action::ClearTls { .. }
+            | Action::Verify(..)
             | Action::Remove(_)
             | Action::RotateBinlog => {}
         }

@@ -18,6 +18,7 @@ mod redirect;
 mod replication;
 mod safeguards;
 mod start;
+mod verification;
 
 use std::sync::Arc;
 

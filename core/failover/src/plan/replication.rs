@@ -26,6 +26,7 @@ impl Planner<'_> {
         if actions.is_empty() {
             return true;
         }
+        let actions = self.with_verification(server, channel, actions);
         self.change(server, seen, actions);
         false
     }
@@ -108,6 +109,7 @@ impl Planner<'_> {
             .move_to_this_node(server)
             .filter(|_| goal == ChannelGoal::RUNNING);
         let actions = moves.unwrap_or_else(|| towards(goal, &seen, channel));
+        let actions = self.with_verification(server, channel, actions);
         // A thread that fails again after it was started is left to the operator.
         let watch = self
             .watch(server)

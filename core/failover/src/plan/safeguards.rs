@@ -32,6 +32,7 @@ impl Planner<'_> {
     }
 
     pub(super) fn record_quarantines(&mut self) {
+        self.record_channel_cas();
         let safeguards = self.view.safeguards();
         let topology = self.topology();
         let mut changes = Vec::new();

@@ -354,7 +354,11 @@ impl Applied {
             }
             Command::Purge { base, .. } => self.purge(base),
             Command::SetClusterVersion(version) => {
-                self.cluster_version = self.cluster_version.max(*version)
+                let stored_cas = self.stores_cas();
+                self.cluster_version = self.cluster_version.max(*version);
+                if self.stores_cas() && !stored_cas {
+                    self.catalog.exempt_servers_in_use();
+                }
             }
             Command::Follow { follow, .. } => self.catalog.paused = !follow,
             Command::StandDown(reason) => {

@@ -21,3 +21,4 @@ pub mod search;
 pub mod stale_tables;
 pub(crate) mod stored;
 pub mod streams;
+pub mod verification;

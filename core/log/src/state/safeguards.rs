@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::catalog::{Catalog, SourceDefinition};
 use super::failover_state::{FailoverChange, Server};
 use super::intents::Cause;
+use super::verification::{CaKey, ChannelCa, ServerCa};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Safeguards {
@@ -36,6 +37,10 @@ pub struct Safeguards {
     /// Whether semi-sync has been enabled on this source or an earlier one, with kingbus configured to
     /// acknowledge ever since.
     pub is_semi_sync_expected: bool,
+    /// The CAs by which kingbus recognizes the servers that it logs in to.
+    pub server_cas: BTreeMap<Server, ServerCa>,
+    /// How each server verifies the nodes. It outlasts the channel, which a promotion removes.
+    pub channel_cas: BTreeMap<Server, ChannelCa>,
 }
 
 pub const DIFFERING_TABLES_MAX: usize = 16;
@@ -77,6 +82,10 @@ pub enum SafeguardChange {
     /// The server's errant GTIDs, if it gets any, may have been reported to clients.
     Released(Server),
     ExpectSemiSync,
+    /// Has no effect if the server has a key already.
+    RecordCa(Server, CaKey),
+    AcceptCa(Server, CaKey),
+    ChannelCa(Server, Option<ChannelCa>),
 }
 
 impl Safeguards {
@@ -152,6 +161,7 @@ impl Catalog {
         }
         if let FailoverChange::Remove(server) = change {
             self.safeguards.forget(server);
+            self.forget_unused_cas();
         }
     }
 
@@ -233,6 +243,9 @@ impl Catalog {
             SafeguardChange::ExpectSemiSync => {
                 self.safeguards.is_semi_sync_expected = self.acknowledges();
             }
+            SafeguardChange::RecordCa(server, key) => self.record_ca(server, *key),
+            SafeguardChange::AcceptCa(server, key) => self.accept_ca(server, *key),
+            SafeguardChange::ChannelCa(server, ca) => self.set_channel_ca(server, ca.clone()),
             SafeguardChange::ConfirmSource => safeguards.is_source_unconfirmed = false,
             SafeguardChange::RoleUnpersisted(is_unpersisted) => {
                 safeguards.is_role_unpersisted = *is_unpersisted

@@ -5,7 +5,7 @@ use kingbus_base::version::{Unreadable, Version};
 use kingbus_protocol::compression::CompressionSettings;
 use kingbus_protocol::encryption::Encryption;
 
-use super::{v1, v2, v3, v4, v5, v6};
+use super::{CAS_VERSION, v1, v2, v3, v4, v5, v6};
 use crate::chunk::BODY_BYTES_MAX;
 use crate::state::base::Base;
 use crate::state::catalog::{Command, KIND, SourceDefinition};
@@ -77,6 +77,11 @@ impl Command {
                 | SafeguardChange::ExpectSemiSync
                 | SafeguardChange::RoleUnpersisted(_) => {
                     sixth(v6::Command::Safeguard { by, number, change })
+                }
+                SafeguardChange::RecordCa(..)
+                | SafeguardChange::AcceptCa(..)
+                | SafeguardChange::ChannelCa(..) => {
+                    tagged(CAS_VERSION, v6::Command::Safeguard { by, number, change })
                 }
             },
         }

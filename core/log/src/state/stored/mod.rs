@@ -20,6 +20,9 @@ use serde::de::DeserializeOwned;
 use super::applied::Applied;
 use super::legacy;
 
+/// The cluster version that introduced the CAs of servers and channels.
+pub(super) const CAS_VERSION: Version = Version(7);
+
 /// A value that contains an applied state: a base, a checkpoint or the start of a log.
 pub(crate) trait State: Sized {
     type V1: DeserializeOwned + Into<Self>;

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use kingbus_base::version::Version;
 use serde::{Deserialize, Serialize};
 
-use super::{v2, v5};
+use super::{CAS_VERSION, v2, v5};
 use crate::state::applied::Applied;
 use crate::state::base::Base;
 use crate::state::catalog;
@@ -17,6 +17,7 @@ use crate::state::cdc::CdcChange;
 use crate::state::failover_state::{FailoverChange, PolicyUpdate, Server};
 use crate::state::safeguards::{Quarantine, SafeguardChange, Safeguards};
 use crate::state::stale_tables::EarlierReasons;
+use crate::state::verification::{ChannelCa, ServerCa};
 
 /// A variant's position is its tag, so new ones go at the end. An unknown tag is an error, because a node
 /// that skipped a field would have a different state than the others.
@@ -34,6 +35,8 @@ enum Field {
     EarlierReasons(BTreeMap<String, EarlierReasons>),
     SinkTopics(BTreeMap<String, BTreeMap<u32, u32>>),
     SemiSyncExpected,
+    ServerCas(BTreeMap<Server, ServerCa>),
+    ChannelCas(BTreeMap<Server, ChannelCa>),
 }
 
 /// What a state and its base have in addition to version 2.
@@ -87,6 +90,7 @@ impl Field {
             | Field::EarlierReasons(_)
             | Field::SinkTopics(_)
             | Field::SemiSyncExpected => Version(6),
+            Field::ServerCas(_) | Field::ChannelCas(_) => CAS_VERSION,
         }
     }
 
@@ -102,6 +106,8 @@ impl Field {
             differing_tables,
             held_back,
             is_semi_sync_expected,
+            server_cas,
+            channel_cas,
         } = applied.catalog.safeguards.clone();
         let reasons = applied.catalog.cdc.earlier_reasons();
         let deliveries = applied.catalog.cdc.deliveries.iter();
@@ -121,6 +127,8 @@ impl Field {
             (!reasons.is_empty()).then_some(Field::EarlierReasons(reasons)),
             (!topics.is_empty()).then_some(Field::SinkTopics(topics)),
             is_semi_sync_expected.then_some(Field::SemiSyncExpected),
+            (!server_cas.is_empty()).then_some(Field::ServerCas(server_cas)),
+            (!channel_cas.is_empty()).then_some(Field::ChannelCas(channel_cas)),
         ];
         let fields: Vec<Field> = fields.into_iter().flatten().collect();
         assert!(
@@ -145,6 +153,8 @@ impl Field {
             Field::DifferingTables(servers) => safeguards.differing_tables = servers,
             Field::HeldBack(servers) => safeguards.held_back = servers,
             Field::SemiSyncExpected => safeguards.is_semi_sync_expected = true,
+            Field::ServerCas(cas) => safeguards.server_cas = cas,
+            Field::ChannelCas(cas) => safeguards.channel_cas = cas,
             Field::EarlierReasons(reasons) => applied.catalog.cdc.set_earlier_reasons(reasons),
             Field::SinkTopics(mut topics) => {
                 for (sink, delivery) in &mut applied.catalog.cdc.deliveries {
