@@ -210,6 +210,10 @@ kinds! {
     DrillFailed: Cluster,
     /// An upgrade has not been finalized for a week.
     UpgradePending: Cluster,
+    /// A server's certificate cannot be verified, or is from another CA than the recorded one.
+    ServerUnverified: Cluster,
+    /// A node has no admin token, or stores binlog without the encryption that it needs.
+    InsecureConfig: Node,
 }
 
 impl Kind {

@@ -185,6 +185,20 @@ impl Kind {
                  refused, and the next release cannot be installed.",
                 "Run `kingbus upgrade finalize` once you no longer need a rollback.",
             ),
+            Kind::ServerUnverified => (
+                "server-unverified",
+                Warning,
+                "kingbus cannot tell this server from another one at its address. If it withholds the \
+                 password from a server with another CA, that server counts as unreachable.",
+                "If the server was rebuilt or replaced, run `kingbus source accept-ca`. If it sends no CA, \
+                 configure one with --ssl-ca.",
+            ),
+            Kind::InsecureConfig => (
+                "insecure-config",
+                Warning,
+                "A new node or stream would be refused with this configuration.",
+                "Change the setting that the alert names, and reload the configuration.",
+            ),
             Kind::SourceLag => (
                 "source-behind",
                 Warning,

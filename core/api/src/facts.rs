@@ -64,6 +64,9 @@ pub type SourceVariables = Arc<BTreeMap<String, String>>;
 /// Exists since MySQL 9.6. Unless it is `OFF`, InnoDB executes cascades, which bypasses the binlog.
 pub const NATIVE_FOREIGN_KEYS: &str = "innodb_native_foreign_keys";
 
+/// Exists since MySQL 8.0.14. It encrypts only the files: replicas receive clear text.
+pub const BINLOG_ENCRYPTION: &str = "binlog_encryption";
+
 /// The system variables that are read from the source and reported to clients as the store's own.
 pub const MIRRORED_VARIABLES: &[&str] = &[
     "binlog_format",

@@ -10,6 +10,7 @@ use kingbus_log::members::Members;
 use serde::{Deserialize, Serialize};
 
 use super::members::rejoin::REJOIN_STEP;
+use crate::protection::Protection;
 
 /// Settings of one node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -89,6 +90,8 @@ pub struct NodeOptions {
     pub address_crc: Option<u32>,
     /// `None` in a named stream, which leaves the comparison of the nodes to the default one.
     pub shared: Option<SharedSettings>,
+    #[serde(default)]
+    pub protection: Protection,
 }
 
 /// The shell's settings that must be the same on all nodes. A hook may name its own host, so only its
@@ -117,6 +120,7 @@ impl Default for NodeOptions {
             logins: LoginRules::default(),
             address_crc: None,
             shared: None,
+            protection: Protection::default(),
         }
     }
 }

@@ -27,6 +27,7 @@ mod maintenance;
 pub mod members;
 mod node;
 mod peers;
+pub mod protection;
 mod readers;
 pub mod recording;
 mod retention;

@@ -10,6 +10,7 @@ use mysql_common::constants::CapabilityFlags;
 
 use super::login::{self, Login};
 use super::reply::{Answer, AnswerReader, Malformed, ServerError, Value};
+use super::trust::Trust;
 use super::{Failure, Settings};
 
 const COM_QUIT: u8 = 0x01;
@@ -35,6 +36,7 @@ pub struct Client {
     /// `None` once the login has succeeded.
     login: Option<Login>,
     flavor: Flavor,
+    risk: Option<String>,
     reader: AnswerReader,
     inbound: Inbound,
     outputs: VecDeque<ClientOutput>,
@@ -76,6 +78,7 @@ impl Client {
             },
             login: Some(Login::default()),
             flavor: Flavor::MySql,
+            risk: None,
             reader: AnswerReader::default(),
             inbound: Inbound::new(PAYLOAD_BYTES_MAX),
             outputs: VecDeque::new(),
@@ -122,12 +125,25 @@ impl Client {
                     self.send(seq.wrapping_add(1), &answer);
                 }
                 login::Next::Done => {
+                    self.risk = login.risk(&self.settings);
                     (self.flavor, self.login) = (login.flavor, None);
                     self.outputs.push_back(ClientOutput::LoggedIn);
                 }
             }
         }
         Ok(())
+    }
+
+    /// Reports the result of the handshake that [`ClientOutput::Encrypt`] requested.
+    pub fn set_trust(&mut self, trust: Trust) {
+        if let Some(login) = &mut self.login {
+            login.trust = trust;
+        }
+    }
+
+    /// Describes what is wrong with the server's certificate, although the login has succeeded.
+    pub fn risk(&self) -> Option<&str> {
+        self.risk.as_deref()
     }
 
     /// Returns the flavor of the server, after the login.

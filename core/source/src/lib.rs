@@ -41,6 +41,7 @@ pub mod settings;
 mod setup;
 pub mod spare;
 mod stored_binlog;
+pub mod trust;
 mod window;
 
 pub use assembler::{Assembler, PREFIX_BYTES, WHOLE_EVENT_BYTES_MAX};
@@ -202,6 +203,10 @@ pub enum Misconfiguration {
     },
     /// Binary logging is disabled.
     BinlogOff,
+    /// The password was withheld, because the server's certificate cannot be verified.
+    NoCa,
+    /// The password was withheld, because the server does not have the recorded CA.
+    OtherCa,
 }
 
 /// When to retry a source.
@@ -221,6 +226,11 @@ impl Failure {
     /// Whether this only repeats an earlier rejection.
     pub fn is_login_paused(&self) -> bool {
         self.cause == Some(Misconfiguration::LoginPaused)
+    }
+
+    /// Whether another server has answered, which is no sign of life of the configured one.
+    pub fn is_from_other_server(&self) -> bool {
+        self.cause == Some(Misconfiguration::OtherCa)
     }
 
     /// Whether a server without the account would answer like this. A locked account, an expired password

@@ -12,6 +12,7 @@ use mysql_common::constants::CapabilityFlags;
 
 use super::reply::ServerError;
 use super::spare::Lockout;
+use super::trust::Trust;
 use super::{Failure, Misconfiguration, Retry, Settings};
 
 const PROTOCOL: u8 = 10;
@@ -63,6 +64,8 @@ pub(super) struct Login {
     switched: bool,
     key_asked: bool,
     encrypted: bool,
+    /// Known after the TLS handshake.
+    pub(super) trust: Trust,
     compression: Option<Method>,
     /// Further capabilities, and the collation if it is not the default.
     capabilities: u32,
@@ -99,6 +102,21 @@ impl Login {
     /// Returns the compression that applies after the login.
     pub(super) fn compression(&self) -> Option<Method> {
         self.compression
+    }
+
+    /// Describes what an unverified certificate means for the account that has logged in.
+    pub(super) fn risk(&self, settings: &Settings) -> Option<String> {
+        let sends_password = matches!(self.challenge, Some((Plugin::CachingSha2, _)));
+        let risk = self.trust(settings).risk();
+        risk.filter(|_| self.encrypted && sends_password)
+    }
+
+    /// Whoever can choose the public key gets the password anyway, by not offering TLS.
+    fn trust(&self, settings: &Settings) -> Trust {
+        match settings.public_key {
+            PublicKey::Fetched => Trust::Trusted,
+            PublicKey::None | PublicKey::Given(_) => self.trust,
+        }
     }
 
     /// Handles a payload from the server.
@@ -162,6 +180,7 @@ impl Login {
         if bytes == auth::FAST_AUTH_OK {
             Ok(Next::Wait)
         } else if bytes == auth::FULL_AUTH_NEEDED && self.encrypted {
+            self.trust(settings).check()?;
             let password = settings.password.as_bytes();
             Ok(Next::Send([password, &[0]].concat()))
         } else if bytes == auth::FULL_AUTH_NEEDED {

@@ -19,6 +19,7 @@ use super::mariadb_dump::{self, Preparation};
 use super::release::Release;
 use super::setup::{self, Purpose, Setup};
 use super::spare::{self, Gtids, Lockout, Query, Spare};
+use super::trust::Trust;
 use super::{Failure, History, Input, Output, Retry, Settings, StoredFile};
 
 const COM_QUIT: u8 = 0x01;
@@ -142,6 +143,13 @@ impl Session {
         }
     }
 
+    /// Reports the result of the handshake that [`Output::Encrypt`] requested.
+    pub fn set_trust(&mut self, trust: Trust) {
+        if let Phase::Login(login) = &mut self.phase {
+            login.trust = trust;
+        }
+    }
+
     /// Whether the login has succeeded. Nothing else has been sent when this first becomes true.
     pub fn is_logged_in(&self) -> bool {
         !matches!(self.phase, Phase::Login(_) | Phase::Over)
@@ -234,7 +242,7 @@ impl Session {
             self.phase = Phase::Over;
             self.input = BytesMut::new();
             self.packed = None;
-            let answered = self.answered;
+            let answered = self.answered && !failure.is_from_other_server();
             self.failed = Some(Failure {
                 answered,
                 ..failure

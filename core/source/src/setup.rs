@@ -4,7 +4,7 @@
 use std::str::FromStr;
 use std::sync::Arc;
 
-use kingbus_api::facts::{MIRRORED_VARIABLES, NATIVE_FOREIGN_KEYS, SourceFacts};
+use kingbus_api::facts::{BINLOG_ENCRYPTION, MIRRORED_VARIABLES, NATIVE_FOREIGN_KEYS, SourceFacts};
 use kingbus_binlog::Flavor;
 
 use super::lease::{holder_query, is_unsupported};
@@ -531,7 +531,12 @@ fn source_variables(flavor: Flavor) -> impl Iterator<Item = &'static str> {
     MIRRORED_VARIABLES
         .iter()
         .copied()
-        .chain(["server_id", "server_uuid", NATIVE_FOREIGN_KEYS])
+        .chain([
+            "server_id",
+            "server_uuid",
+            NATIVE_FOREIGN_KEYS,
+            BINLOG_ENCRYPTION,
+        ])
         .chain(
             mariadb::VARIABLES
                 .into_iter()

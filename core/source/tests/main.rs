@@ -13,5 +13,6 @@ mod session;
 mod streaming;
 mod switching;
 mod takeover;
+mod trust;
 
 // `server` is also compiled into the instruction counts, where `binlog` is its sibling.

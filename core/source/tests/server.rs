@@ -84,7 +84,7 @@ pub(crate) fn dump_after(once_more: bool) -> Input {
 /// A session and its collected output.
 pub(crate) struct Wire {
     pub(crate) session: Session,
-    said: BytesMut,
+    pub(crate) said: BytesMut,
     /// The compression that the session requests and is granted.
     wanted: Option<Method>,
     /// The compression in effect, starting with the login's OK.

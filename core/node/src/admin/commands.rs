@@ -6,6 +6,9 @@ use kingbus_api::retention::Limits;
 use kingbus_log::state::catalog::{Command, SourceDefinition, SourceUpdate};
 use kingbus_log::state::cdc::Rejection;
 use kingbus_log::state::consumers::ConsumerChange;
+use kingbus_log::state::failover_state::Server;
+use kingbus_log::state::safeguards::SafeguardChange;
+use kingbus_log::state::verification::CaKey;
 
 use super::RequestHandler;
 
@@ -33,6 +36,35 @@ impl RequestHandler<'_> {
         if let Some(token) = self.requests.take(self.node, by, number) {
             let text = "Another server has become the source, so nothing was changed. Try again.";
             self.refuse(token, ErrorCode::Rejected, text);
+        }
+    }
+
+    /// Before the upgrade is finalized, only the shell has the keys.
+    pub(crate) fn accept_ca(&mut self, token: u64, server: Server, key: CaKey) {
+        if !self.node.applied.catalog.login_servers().contains(&server) {
+            let text = format!("{server} is not the source, a candidate or the query server.");
+            return self.refuse(token, ErrorCode::NotFound, &text);
+        }
+        if !self.node.applied.stores_cas() {
+            return self.answer(token, None);
+        }
+        let (by, number) = (self.node.config.id.0, self.requests.next_number(self.node));
+        let change = SafeguardChange::AcceptCa(server, key);
+        self.propose(token, number, &Command::Safeguard { by, number, change });
+    }
+
+    /// If a proposal is dropped, the next report has the same key.
+    pub(crate) fn record_cas(&mut self, keys: Vec<(Server, CaKey)>) {
+        if !self.node.applied.stores_cas() || !self.consensus.is_ready_leader(self.node) {
+            return;
+        }
+        for (server, key) in keys {
+            let command = Command::Safeguard {
+                by: 0,
+                number: 0,
+                change: SafeguardChange::RecordCa(server, key),
+            };
+            self.consensus.propose_command(self.node, &command);
         }
     }
 

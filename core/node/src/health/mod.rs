@@ -28,6 +28,7 @@ use kingbus_api::status::SourceStatus;
 use kingbus_base::types::{NodeId, TICK_MS, Tick};
 use kingbus_failover::Replica;
 use kingbus_log::members::MEMBERS_MAX;
+use kingbus_log::state::failover_state::Server;
 use serde::Serialize;
 
 use self::growth::Growth;
@@ -73,6 +74,7 @@ pub(crate) struct Health {
     archive_corruption: Option<String>,
     /// The archiver's latest report on the backups.
     pub(crate) backup_alerts: Vec<(Kind, String)>,
+    pub(crate) certificate_problems: Vec<(Server, String)>,
 }
 
 impl Health {

@@ -101,6 +101,15 @@ impl IngestHandler<'_> {
     pub(super) fn validate(&self, facts: &SourceFacts) -> Result<(), Failure> {
         self.check_flavor(facts.flavor())
             .map_err(|error| error.to_string())?;
+        let exposure = self
+            .node
+            .config
+            .options
+            .protection
+            .exposure(&facts.variables);
+        if let Some(text) = exposure.filter(|_| self.node.applied.file.is_none()) {
+            return Err(text.into());
+        }
         match (self.source_start(), &self.node.applied.file) {
             (_, Some(_)) => check_has_all(&self.node.applied.executed, facts),
             (Start::After(set), None)

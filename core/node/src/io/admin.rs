@@ -22,7 +22,9 @@ use kingbus_log::state::index::{BinlogFile, ListedFile, Row};
 use kingbus_log::state::safeguards::ComparisonResult;
 use kingbus_log::state::schemas::{NewSchemas, Schemas};
 use kingbus_log::state::streams::{Placement, RegistryChange};
+use kingbus_log::state::verification::CaKey;
 use kingbus_protocol::accounts::AccountChange;
+use kingbus_source::trust::CaReport;
 use serde::{Deserialize, Serialize};
 
 use crate::config::NodeOptions;
@@ -96,6 +98,14 @@ pub enum AdminInput {
         server: Server,
         is_on: bool,
     },
+    /// Replace the key by which a server is recognized.
+    AcceptCa {
+        token: u64,
+        server: Server,
+        key: CaKey,
+    },
+    /// What the logins of this process have shown about the servers' certificates. There is no response.
+    CaReport(CaReport),
     /// Record the result of comparing a candidate with the source.
     RecordComparison {
         token: u64,

@@ -90,6 +90,9 @@ impl Action {
                 let verb = if *is_on { START } else { ("end", "Ended") };
                 (verb, format!("the maintenance of {server}"))
             }
+            AdminInput::AcceptCa { server, key, .. } => {
+                (("accept", "Accepted"), format!("the CA {key} for {server}"))
+            }
             AdminInput::RecordComparison { server, result, .. } => {
                 let count = result.different.len();
                 let object =
@@ -138,6 +141,7 @@ impl Action {
             | AdminInput::Archive { .. }
             | AdminInput::ArchiveCorruption(_)
             | AdminInput::BackupAlerts(_)
+            | AdminInput::CaReport(_)
             | AdminInput::Panics(_)
             | AdminInput::SchemaReport(_)
             | AdminInput::CdcReport(_)

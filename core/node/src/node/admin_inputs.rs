@@ -142,6 +142,13 @@ impl Node {
             } => self
                 .failover_handler()
                 .set_maintenance(token, server, is_on),
+            AdminInput::AcceptCa { token, server, key } => {
+                self.request_handler().accept_ca(token, server, key)
+            }
+            AdminInput::CaReport(report) => {
+                self.health.certificate_problems = report.problems;
+                self.request_handler().record_cas(report.unrecorded);
+            }
             AdminInput::RecordComparison {
                 token,
                 server,

@@ -11,6 +11,7 @@ use kingbus_api::streams::CopyStatus;
 use kingbus_base::fingerprint::Fingerprint;
 use kingbus_base::types::{Index, Tick};
 use kingbus_log::Recovered;
+use kingbus_log::state::applied::Applied;
 use serde::Serialize;
 
 use crate::admin::{Accounts, Requests};
@@ -135,6 +136,11 @@ impl Node {
     /// Returns the next effect, or `None` if there are none until the next input.
     pub fn poll(&mut self) -> Option<Effect> {
         self.out.pop_front()
+    }
+
+    /// Returns the state after the entries that this node has applied.
+    pub fn applied(&self) -> &Applied {
+        &self.state.applied
     }
 
     /// Returns the commit index. The entry may not be applied yet.

@@ -97,6 +97,9 @@ impl Reporter<'_> {
         if let Some(text) = self.health.archive_corruption() {
             add(Kind::ArchiveCorrupt, text.to_owned());
         }
+        if let Some(text) = self.insecure_config() {
+            add(Kind::InsecureConfig, text);
+        }
         let required = self.node.applied.cluster_version.max(Version::MINIMUM);
         let unsupported = older_members(self.node, self.peers, required);
         if let Some(older) = &unsupported {
@@ -138,6 +141,10 @@ impl Reporter<'_> {
             for (kind, text) in &self.health.backup_alerts {
                 add(*kind, text.clone());
             }
+            for (server, text) in &self.health.certificate_problems {
+                let text = format!("Server {server}: {text}");
+                all.push((Kind::ServerUnverified, server.to_string(), text));
+            }
             all.extend(self.failover.alerts(self.node, self.ingest));
             all.extend(self.failover.lag_alerts(self.node, self.ingest));
             all.extend(self.health.cdc.alerts(&self.node.applied));
@@ -164,6 +171,17 @@ impl Reporter<'_> {
             );
         }
         Some(text)
+    }
+
+    /// The settings that concern all streams are reported by the default one.
+    fn insecure_config(&self) -> Option<String> {
+        let config = &self.node.config;
+        let protection = config.options.protection;
+        let source = self.node.applied.catalog.identity.as_ref();
+        let exposure = source.and_then(|source| protection.exposure(&source.variables));
+        let omissions = protection.omissions().filter(|_| !config.is_named_stream);
+        let text = exposure.into_iter().chain(omissions).next()?;
+        Some(format!("Node {}: {text}", config.id))
     }
 
     fn source_alerts(&self) -> Vec<(Kind, String)> {

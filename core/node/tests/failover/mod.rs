@@ -6,3 +6,4 @@ mod reports;
 mod retries;
 mod topology;
 mod upgrade;
+mod verification;

@@ -47,6 +47,8 @@ pub(crate) struct Topology {
     waiting: BTreeMap<(u64, u64), Task>,
     /// The epoch of the latest dump.
     epoch: Epoch,
+    /// The servers that have delivered a binlog file, in order.
+    writers: Vec<Uuid>,
 }
 
 impl Server {
@@ -92,6 +94,17 @@ impl Server {
                 }
             }
             Action::Remove(_) => self.seen.channels = Some(Vec::new()),
+            Action::Attach(_) => {
+                self.seen.channels = Some(vec![Channel {
+                    source_uuid: Some(member::config(member::three()).cluster),
+                    ..Channel::default()
+                }]);
+            }
+            Action::Verify(_, ca) => {
+                for channel in self.seen.channels.iter_mut().flatten() {
+                    channel.ca = Some(ca.clone());
+                }
+            }
             Action::RotateBinlog => {}
             Action::Commit(gtid) => assert!(self.seen.executed.add(*gtid)),
             other => panic!("unexpected action: {other}"),
@@ -135,6 +148,7 @@ impl Topology {
             effects: VecDeque::new(),
             waiting: BTreeMap::new(),
             epoch: Epoch(0),
+            writers: Vec::new(),
         };
         if leader == OLD_NODE {
             topology.transfer_leadership();
@@ -394,10 +408,14 @@ impl Topology {
     /// Sends a node a binlog file with one transaction.
     fn deliver(&mut self, node: u64, gtid: Gtid) {
         let (epoch, file, len) = (self.epoch, Binlog::new(true), 100);
-        let mut head = ChunkBuilder::new(epoch, &file.file, 1, 4, true);
+        self.writers.push(gtid.tsid.uuid);
+        self.writers.dedup();
+        let ordinal = self.writers.len() as u64;
+        let name = format!("binlog.{ordinal:06}");
+        let mut head = ChunkBuilder::new(epoch, &name, ordinal, 4, true);
         head.begins_file(0);
         head.push(&file.bytes);
-        let mut commit = ChunkBuilder::new(epoch, &file.file, 1, file.position, true);
+        let mut commit = ChunkBuilder::new(epoch, &name, ordinal, file.position, true);
         commit.push(&vec![7; len as usize]);
         commit.transaction(Transaction {
             gtid,

@@ -9,6 +9,7 @@ use kingbus_base::types::Epoch;
 use kingbus_protocol::auth::Password;
 use kingbus_protocol::compression::{CompressionSettings, Method};
 use kingbus_protocol::encryption::{PublicKey, SslMode};
+use kingbus_source::trust::Trust;
 use kingbus_source::{Input, Output, Session, Settings};
 
 use super::link::Pumped;
@@ -96,7 +97,10 @@ impl Wire {
         while let Some(output) = self.session.poll() {
             match output {
                 Output::Send(bytes) => self.hear(&bytes, source)?,
-                Output::Encrypt => self.encrypted = true,
+                Output::Encrypt => {
+                    self.encrypted = true;
+                    self.session.set_trust(Trust::Trusted);
+                }
                 other => self.outputs.push_back(other),
             }
         }

@@ -39,6 +39,7 @@ impl Requests {
             | AdminInput::Archive { .. }
             | AdminInput::ArchiveCorruption(_)
             | AdminInput::BackupAlerts(_)
+            | AdminInput::CaReport(_)
             | AdminInput::Panics(_)
             | AdminInput::SchemaReport(_)
             | AdminInput::CdcReport(_)
@@ -62,6 +63,7 @@ impl Requests {
             | AdminInput::StepDown { token }
             | AdminInput::ChangeFailover { token, .. }
             | AdminInput::SetMaintenance { token, .. }
+            | AdminInput::AcceptCa { token, .. }
             | AdminInput::RecordComparison { token, .. }
             | AdminInput::Consume { token, .. }
             | AdminInput::ChangeCdc { token, .. }
