@@ -130,6 +130,7 @@ listen = "{HOST}:{mysql_port}"
 user = "repl"
 password = "repl"
 [admin]
+require_token = false
 listen = "{HOST}:{admin_port}"
 [archive]
 url = "{Path("archive").absolute()}"

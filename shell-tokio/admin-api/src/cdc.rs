@@ -151,7 +151,7 @@ pub struct NewQueryServer {
     pub ssl_key: Option<String>,
     /// The server's RSA public key, which encrypts the password without TLS.
     pub public_key: Option<String>,
-    /// Whether to accept any RSA public key that the server sends.
+    /// Whether to accept any RSA key or certificate, so that an impostor can obtain the password.
     pub get_public_key: Option<bool>,
 }
 

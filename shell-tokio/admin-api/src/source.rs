@@ -58,6 +58,17 @@ pub struct NewCandidate {
     pub priority: Option<u32>,
 }
 
+/// Body of `POST /v1/source/accept-ca`.
+#[derive(Deserialize, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct NewCa {
+    /// The source, a candidate or the query server, as `HOST:PORT`.
+    pub server: String,
+    /// The SHA-256 of the CA's public key, as the alert `server-unverified` shows it.
+    pub fingerprint: String,
+}
+
 /// Body of `POST /v1/source/candidates/{server}/comparison`.
 #[derive(Default, Deserialize, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

@@ -235,6 +235,11 @@ fn v1_routes() -> Vec<Route> {
             "Ends a candidate's maintenance",
         ),
         declared(
+            endpoints::ACCEPT_CA,
+            failover::accept_ca,
+            "Replaces the recorded CA of a server",
+        ),
+        declared(
             endpoints::RECORD_COMPARISON,
             failover::record_comparison,
             "Records which of a candidate's tables differ from the source's",

@@ -27,7 +27,7 @@ use clap_complete::Shell;
 use kingbus_api::refusal::ErrorCode;
 use kingbus_daemon::logging;
 use kingbus_platform::config::{Config, Log, Record};
-use kingbus_store::node::identity::stored_uuid;
+use kingbus_store::node::identity::{check_protection, stored_uuid};
 use serde_json::json;
 
 use self::archive::{ArchiveCommand, LocationArgs};
@@ -334,6 +334,7 @@ fn check_config(file: &Path) -> Result<()> {
     let config = config?;
     let mistakes: Vec<String> = config.mistakes().iter().map(ToString::to_string).collect();
     ensure!(mistakes.is_empty(), mistakes.join("\n"));
+    check_protection(&config)?;
     if let Some((configured, stored)) = config.identity.server_uuid.zip(stored_uuid(&config)) {
         ensure!(
             configured == stored,

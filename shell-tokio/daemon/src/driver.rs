@@ -9,6 +9,7 @@ use std::time::Duration;
 use kingbus_base::types::{StreamId, TICK_MS};
 use kingbus_ingest::Connector;
 use kingbus_mysql_port::Registry;
+use kingbus_node::io::{AdminEffect, SourceEffect};
 use kingbus_node::io::{AdminInput, Effect, Event, Input, PeerInput};
 use kingbus_node::links::LINK_TICKS;
 use kingbus_node::{Node, Ticker};
@@ -24,6 +25,8 @@ use kingbus_store::node::serving::ServingState;
 use kingbus_store::peers::StreamPeers;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until};
+
+use crate::ca_sync::CaSync;
 
 /// Maximum number of inputs per batch.
 const BATCH_MAX: usize = 64;
@@ -45,6 +48,7 @@ pub(crate) struct EffectSinks {
     /// The accounts that clients log in with.
     pub accounts: Arc<StoredAccounts>,
     pub disk: Disk,
+    pub cas: CaSync,
     /// Pending admin requests.
     pub requests: Arc<NodeHandle>,
 }
@@ -107,6 +111,7 @@ impl Driver {
         if let (Some(recording), Ok(())) = (&mut self.recording, &ended) {
             recording.end(&self.node);
         }
+        self.outlets.cas.close();
         self.outlets.disk.stop().await;
         ended
     }
@@ -164,6 +169,7 @@ impl Driver {
                 let is_alone = self.outlets.requests.share.borrow().is_alone;
                 self.ticker.allow_batches(!is_alone);
                 self.outlets.requests.publish(self.node.copy_status());
+                self.report_cas()?;
             }
             if !self.outlets.disk.tick() {
                 return Err(DriverError::DiskGone);
@@ -180,6 +186,14 @@ impl Driver {
             self.step(Input::Admin(AdminInput::Panics(total)))?;
         }
         Ok(())
+    }
+
+    fn report_cas(&mut self) -> Result<(), DriverError> {
+        let tasks = &self.outlets.requests.tasks;
+        match self.outlets.cas.report(self.node.applied(), tasks) {
+            Some(report) => self.step(Input::Admin(AdminInput::CaReport(report))),
+            None => Ok(()),
+        }
     }
 
     fn step(&mut self, input: Input) -> Result<(), DriverError> {
@@ -213,6 +227,17 @@ impl Driver {
     }
 
     fn carry_out(&mut self, effect: Effect) -> Result<(), DriverError> {
+        // A server's recorded key must be known before anything logs in to it.
+        if let Effect::Admin(AdminEffect::Catalog { .. })
+        | Effect::Source(
+            SourceEffect::Connect { .. }
+            | SourceEffect::Probe { .. }
+            | SourceEffect::Task { .. }
+            | SourceEffect::Spare { .. },
+        ) = effect
+        {
+            self.outlets.cas.publish(self.node.applied());
+        }
         match effect {
             Effect::Peer(envelope) => {
                 if let Some(peer) = self.outlets.peers.send(envelope) {

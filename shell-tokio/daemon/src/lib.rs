@@ -2,6 +2,7 @@
 //! order.
 
 mod archiver;
+mod ca_sync;
 mod copy;
 mod corrupt;
 pub(crate) mod driver;
@@ -36,7 +37,7 @@ use kingbus_store::disk::data_dir::Directory;
 use kingbus_store::disk::open::OpenError;
 use kingbus_store::disk::{DiskResponses, copies};
 use kingbus_store::node::host::HostHandle;
-use kingbus_store::node::identity::Identity;
+use kingbus_store::node::identity::{Identity, check_protection};
 use kingbus_store::node::inbox::{self, Inbox, Inputs};
 use kingbus_store::node::recording;
 use kingbus_store::node::rejoin;
@@ -62,6 +63,7 @@ pub fn run(config: &Config) -> anyhow::Result<()> {
     os::disable_core_dumps();
     open_files::check(config.replicas.connections_max, os::raise_open_files())?;
     let directory = Directory::open(&config.data)?;
+    check_protection(config)?;
     let config = &config.clone().with_token()?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()

@@ -10,6 +10,7 @@ use std::time::Duration;
 use kingbus_platform::config::Config;
 use kingbus_platform::config::renewal::Files;
 use kingbus_platform::os;
+use kingbus_store::node::identity::check_protection;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -102,7 +103,9 @@ async fn reload_config(began: &Config, config: &watch::Sender<Arc<Config>>, numb
     let file = began.file.clone();
     let load = move || {
         let read = Config::load(&file).map_err(|error| error.to_string());
-        read.and_then(|config| config.with_token().map_err(|error| error.to_string()))
+        let config = read?;
+        check_protection(&config).map_err(|error| error.to_string())?;
+        config.with_token().map_err(|error| error.to_string())
     };
     let read = os::blocking(load).await;
     let read = match read {
@@ -181,13 +184,17 @@ mod tests {
     async fn only_what_can_be_used_is_sent() {
         let file = tempfile::NamedTempFile::new().expect("a file");
         let write = |text: &str| std::fs::write(file.path(), text).expect("written");
-        let right =
-            "data = \"/d\"\n[replicas]\nlisten = \"127.0.0.1:1\"\nuser = \"u\"\npassword = \"p\"";
+        let right = "data = \"/d\"\n[replicas]\nlisten = \"127.0.0.1:1\"\nuser = \"u\"\npassword = \"p\"\n\
+             [admin]\ntoken = \"t\"";
         write(right);
         let began = Arc::new(Config::load(file.path()).expect("accepted"));
         let (config, mut seen) = watch::channel(began.clone());
 
         write("data = ");
+        reload_config(&began, &config, 1).await;
+        assert!(!seen.has_changed().expect("open"));
+
+        write(&right.replace("token = \"t\"", ""));
         reload_config(&began, &config, 1).await;
         assert!(!seen.has_changed().expect("open"));
 

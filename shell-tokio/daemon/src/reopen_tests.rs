@@ -27,6 +27,7 @@ use kingbus_store::node::serving::ServingState;
 use kingbus_store::peers::{Credentials, Encryption, StreamPeers, Switchboard};
 use tokio::sync::oneshot;
 
+use crate::ca_sync::CaSync;
 use crate::driver::{Driver, EffectSinks};
 
 const CLUSTER: Uuid = Uuid([7; 16]);
@@ -68,6 +69,7 @@ fn run(data: &Path, sources: &[&str]) -> Box<Status> {
         serving: ServingState::not(""),
         accounts: Arc::default(),
         disk: Disk::start(opened.storage, &reader, answers),
+        cas: CaSync::open(requests.stream, data),
         requests: requests.clone(),
     };
     let config = Config {

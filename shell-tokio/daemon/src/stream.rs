@@ -38,6 +38,7 @@ use super::driver::{Driver, DriverError, EffectSinks};
 use super::ports::{STOP_TIMEOUT, StreamPorts};
 use super::{Process, node_config};
 use crate::archiver;
+use crate::ca_sync::CaSync;
 
 /// Maximum number of logs that are recovered at once.
 const OPENINGS_MAX: usize = 8;
@@ -175,6 +176,7 @@ impl NewStream {
             disk: disk.budget(),
         };
         let outlets = EffectSinks {
+            cas: CaSync::open(self.config.stream_id(), &self.config.data),
             peers: StreamPeers::new(
                 node.stream,
                 process.switchboard.clone(),

@@ -97,7 +97,7 @@ fn with_remedy(failure: Failure, source: &SourceDefinition) -> String {
             "if the account is missing, run `{prepare}`, or: CREATE USER {any_host} IDENTIFIED BY '...'; {}",
             grant(&any_host)
         ),
-        None => return text,
+        Some(Misconfiguration::NoCa | Misconfiguration::OtherCa) | None => return text,
     };
     format!("{text}\n  On the source: {remedy}")
 }

@@ -177,7 +177,7 @@ impl Connection {
             gtids,
         });
         while let Some(output) = session.poll() {
-            self.carry_out(output, &mut wire).await?;
+            self.carry_out(output, &mut session, &mut wire).await?;
         }
         self.run_session(session, &mut wire, identity).await
     }
@@ -263,7 +263,7 @@ impl Connection {
                 began += asked.elapsed();
             }
             while let Some(output) = session.poll() {
-                self.carry_out(output, wire).await?;
+                self.carry_out(output, &mut session, wire).await?;
             }
             if !share.is_alone && read_bytes >= TURN_BYTES {
                 tokio::task::yield_now().await;
@@ -307,6 +307,7 @@ impl Connection {
     async fn carry_out(
         &mut self,
         output: Output,
+        session: &mut Session,
         wire: &mut SourceStream<'_>,
     ) -> Result<(), CloseReason> {
         let epoch = self.epoch;
@@ -315,7 +316,7 @@ impl Connection {
                 .send(&bytes)
                 .await
                 .map_err(|error| CloseReason::Lost(format!("lost the connection: {error}").into())),
-            Output::Encrypt => wire.encrypt().await,
+            Output::Encrypt => wire.encrypt(session).await,
             Output::Established(facts) => {
                 queries::check_owner(&self.node, wire.definition, &facts)
                     .map_err(CloseReason::Lost)?;

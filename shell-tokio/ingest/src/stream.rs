@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use kingbus_log::state::catalog::SourceDefinition;
 use kingbus_platform::secret::Keys;
-use kingbus_platform::tls::{self, Stream};
+use kingbus_platform::tls::Stream;
 use kingbus_source::{Input, Output, Session};
+use kingbus_sql_client::known_servers;
 use tokio::io::AsyncWriteExt;
 use tokio::time::timeout;
 
@@ -40,7 +41,7 @@ impl SourceStream<'_> {
         loop {
             match session.poll() {
                 Some(Output::Send(bytes)) => self.send(&bytes).await.map_err(lost)?,
-                Some(Output::Encrypt) => self.encrypt().await?,
+                Some(Output::Encrypt) => self.encrypt(session).await?,
                 Some(Output::Failed(failure)) => return Err(CloseReason::Lost(failure)),
                 other => return Ok(other),
             }
@@ -56,15 +57,15 @@ impl SourceStream<'_> {
         written.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
     }
 
-    pub(crate) async fn encrypt(&mut self) -> Result<(), CloseReason> {
+    pub(crate) async fn encrypt(&mut self, session: &mut Session) -> Result<(), CloseReason> {
         let Stream::Plain(stream) = std::mem::replace(&mut self.stream, Stream::Gone) else {
             unreachable!("a connection is encrypted once");
         };
-        let SourceDefinition {
-            host, encryption, ..
-        } = self.definition;
-        let encrypted = tls::encrypt(stream, host, encryption, self.keys).await;
-        self.stream = encrypted.map_err(|error| CloseReason::NotEncrypted(error.to_string()))?;
+        let encrypted = known_servers::encrypt(stream, self.definition, self.keys).await;
+        let (stream, trust) =
+            encrypted.map_err(|error| CloseReason::NotEncrypted(error.to_string()))?;
+        self.stream = stream;
+        session.set_trust(trust);
         Ok(())
     }
 }

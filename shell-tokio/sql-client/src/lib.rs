@@ -1,6 +1,7 @@
 //! Executes statements on a MySQL server. Every connection that does not replicate uses this client.
 
 pub mod error;
+pub mod known_servers;
 pub mod logins;
 
 use std::borrow::Cow;
@@ -15,7 +16,7 @@ use kingbus_cdc::snapshot::Rows;
 use kingbus_log::state::catalog::SourceDefinition;
 use kingbus_platform::os::{self, TcpStream};
 use kingbus_platform::secret::{Keys, WrongSecret};
-use kingbus_platform::tls::{self, Stream};
+use kingbus_platform::tls::Stream;
 use kingbus_protocol::auth::Password;
 use kingbus_protocol::encryption::SslMode;
 use kingbus_server::UpstreamLogin;
@@ -90,6 +91,7 @@ impl SqlClient {
                 Err(failure) => login.failed(failure),
             }
             let mut session = result?;
+            known_servers::lock().set_problem(&server.server(), session.client.risk());
             if options.like.is_none() {
                 session.client.query(SESSION_SETUP);
                 if let ClientOutput::Reply(Reply::Error { code, message }) =
@@ -107,7 +109,7 @@ impl SqlClient {
             .unwrap_or_else(|_| Err(SqlFault::Timeout(limit).into()));
         result.map_err(|failure: Failure| {
             Failure {
-                answered,
+                answered: answered && !failure.is_from_other_server(),
                 ..failure
             }
             .at(&server.server().to_string())
@@ -148,8 +150,9 @@ impl SqlClient {
             let Stream::Plain(plain) = session.stream else {
                 unreachable!("a connection is encrypted once")
             };
-            match tls::encrypt(plain, &server.host, &server.encryption, keys).await {
-                Ok(stream) => {
+            match known_servers::encrypt(plain, &server, keys).await {
+                Ok((stream, trust)) => {
+                    session.client.set_trust(trust);
                     session.stream = stream;
                     session.response(answered).await?;
                     return Ok(session);

@@ -7,9 +7,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use kingbus_log::state::catalog::SourceDefinition;
 use kingbus_log::state::failover_state::Server;
 use kingbus_platform::secret::Keys;
-use kingbus_source::{Failure, LoginBackoff};
+use kingbus_source::{Failure, LoginBackoff, Misconfiguration};
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 use tokio::time::Instant;
+
+use crate::known_servers;
 
 /// More than the sources and candidates of all streams.
 const ACCOUNTS_MAX: usize = 16_384;
@@ -85,6 +87,11 @@ impl Login {
     }
 
     pub fn failed(self, failure: &mut Failure) {
+        if let Some(Misconfiguration::NoCa | Misconfiguration::OtherCa) = failure.cause {
+            let server = &self.account.0;
+            failure.text = failure.text.replace("HOST:PORT", &server.to_string());
+            known_servers::lock().set_problem(server, Some(&failure.text));
+        }
         let mut all = self.logins.lock();
         let mut one = all.remove(&self.account).unwrap_or_else(|| Rejected {
             backoff: LoginBackoff::default(),

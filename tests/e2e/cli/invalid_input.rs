@@ -38,7 +38,7 @@ fn refused(name: &str, config: &str) -> String {
 fn valid_config() -> String {
     format!(
         "data = \"DATA\"\n[replicas]\nlisten = \"127.0.0.1:{}\"\nuser = \"repl\"\npassword = \"repl\"\n\
-         [admin]\nlisten = \"127.0.0.1:{}\"\n",
+         [admin]\nlisten = \"127.0.0.1:{}\"\nrequire_token = false\n",
         ports::free(),
         ports::free(),
     )
@@ -63,6 +63,17 @@ fn each_mistake_in_a_configuration_names_file_and_key() {
             "bad-listen",
             valid_config().replace("127.0.0.1:", "nowhere-"),
             vec!["its-name.toml", "listen"],
+        ),
+        (
+            "no-token",
+            valid_config().replace("require_token = false\n", ""),
+            vec!["its-name.toml", "admin.require_token = false"],
+        ),
+        (
+            "plain-bucket",
+            valid_config()
+                + "[archive]\nurl = \"s3://binlog\"\nendpoint = \"http://127.0.0.1:1\"\n",
+            vec!["its-name.toml", "archive.encrypt = false"],
         ),
         ("not-toml", "data = ".to_owned(), vec!["its-name.toml"]),
         (
@@ -119,7 +130,7 @@ fn a_port_in_use_and_a_data_directory_in_use_are_named() {
     let port = listener.local_addr().expect("its address").port();
     let config = format!(
         "data = \"DATA\"\n[replicas]\nlisten = \"127.0.0.1:{port}\"\nuser = \"repl\"\n\
-         password = \"repl\"\n[admin]\nlisten = \"127.0.0.1:{}\"\n",
+         password = \"repl\"\n[admin]\nlisten = \"127.0.0.1:{}\"\nrequire_token = false\n",
         ports::free(),
     );
     let text = refused("port-in-use", &config);
@@ -151,7 +162,7 @@ fn a_port_that_only_this_machine_reaches_is_named() {
     // 127.1 is resolved like a host name, and resolves on every machine.
     let config = format!(
         "data = \"DATA\"\n[replicas]\nlisten = \"127.1:{}\"\nuser = \"repl\"\npassword = \"repl\"\n\
-         [admin]\nlisten = \"{in_use}\"\n",
+         [admin]\nlisten = \"{in_use}\"\nrequire_token = false\n",
         ports::free(),
     );
     let text = refused("only-here", &config);

@@ -7,5 +7,6 @@ mod history;
 mod lease;
 mod lockout;
 mod managed;
+mod protection;
 mod session_modes;
 mod start;

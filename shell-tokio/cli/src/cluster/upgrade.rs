@@ -126,6 +126,11 @@ impl CheckArgs {
                 file.display(),
                 config.node()
             ))?;
+            for text in config.options.protection.omissions() {
+                detail(&format!(
+                    "It will raise the alert insecure-config: {text}.\n"
+                ))?;
+            }
         }
         let fleet = Fleet::open(&node.cluster)?;
         let status = &fleet.status().status;

@@ -47,7 +47,7 @@ pub(crate) struct SourceArgs {
     /// The source's RSA public key (public_key.pem), which encrypts the password when TLS is not used
     #[arg(long, value_name = "FILE")]
     public_key: Option<PathBuf>,
-    /// Accept any RSA public key that the source sends. Use only on a trusted network
+    /// Accept any RSA key or certificate, so that an impostor at this address can obtain the password
     #[arg(long)]
     get_public_key: bool,
     /// Test the source before writing the configuration [default: true]

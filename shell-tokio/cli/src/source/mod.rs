@@ -11,7 +11,7 @@ use std::path::PathBuf;
 use anyhow::{Context as _, Result, anyhow, bail};
 use clap::{Args, Subcommand, ValueEnum};
 use kingbus_admin_api::endpoints;
-use kingbus_admin_api::source::{Precheck, SourceSettings, leaders_source};
+use kingbus_admin_api::source::{NewCa, Precheck, SourceSettings, leaders_source};
 use kingbus_api::refusal::ErrorCode;
 use kingbus_api::states::Commits;
 use kingbus_api::status::SourceStatus;
@@ -66,6 +66,16 @@ pub(crate) enum SourceCommand {
         node: NodeArgs,
         #[command(flatten)]
         source: Box<SourceArgs>,
+    },
+    /// Trust the new CA of a source, candidate or query server that was rebuilt or replaced
+    AcceptCa {
+        #[command(flatten)]
+        node: NodeArgs,
+        /// The server
+        #[arg(value_name = "HOST[:PORT]")]
+        server: String,
+        /// The SHA-256 of the CA's public key, as the alert server-unverified shows it
+        fingerprint: String,
     },
     /// Pause replication, like STOP REPLICA. This blocks commits on a semi-sync source
     Pause {
@@ -136,7 +146,7 @@ struct ConnectionArgs {
     /// The source's RSA public key (public_key.pem), which encrypts the password when TLS is not used
     #[arg(long, value_name = "FILE")]
     public_key: Option<PathBuf>,
-    /// Accept any RSA public key that the source sends. Use only on a trusted network
+    /// Accept any RSA key or certificate, so that an impostor at this address can obtain the password
     #[arg(long, boolean())]
     get_public_key: Option<bool>,
     /// Remove settings: ssl-cert with its key, or public-key
@@ -162,6 +172,19 @@ impl SourceCommand {
             SourceCommand::Prepare(prepare) => prepare.run(),
             SourceCommand::EnableSemiSync(semi_sync) => semi_sync.run(true),
             SourceCommand::DisableSemiSync(semi_sync) => semi_sync.run(false),
+            SourceCommand::AcceptCa {
+                node,
+                server,
+                fingerprint,
+            } => {
+                let text = format!("Accepted the new CA of {server}.");
+                let body = NewCa {
+                    server,
+                    fingerprint,
+                };
+                node.client()?.call(&endpoints::ACCEPT_CA.body(&body))?;
+                message(&text)
+            }
             SourceCommand::Test { node, source } => {
                 let client = node.client()?;
                 message(&operation::run_operation(

@@ -98,6 +98,9 @@ impl Rounds {
         let Some(listing) = self.list(status).await? else {
             return Ok(());
         };
+        if settings.lacks_key && listing.contents.is_empty() {
+            return Err(ArchiverError::NoKey);
+        }
         let is_complete = self.upload_all(&round, &listing, status).await?;
         if let Some(listing) = self.list(status).await?.filter(|_| is_complete) {
             self.clean_up(&round, &listing, status).await?;

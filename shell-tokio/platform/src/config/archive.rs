@@ -38,6 +38,8 @@ pub struct Archive {
     pub instance_role: bool,
     /// The first key encrypts; all of them decrypt.
     pub keys: Vec<Key>,
+    /// Whether it is a bucket with neither a key nor `encrypt = false`.
+    pub lacks_key: bool,
     /// How long files are kept, in seconds. `None` means forever.
     pub keep_s: Option<u64>,
     /// After how many seconds a backup, and a drill, is overdue.
@@ -54,7 +56,22 @@ struct File {
 
 /// Validates the section. The error holds the key and the problem.
 pub(super) fn read(section: ArchiveSection) -> Result<Archive, (&'static str, String)> {
-    archive_url::parse(&section.url).map_err(|error| ("archive.url", error.to_string()))?;
+    let url =
+        archive_url::parse(&section.url).map_err(|error| ("archive.url", error.to_string()))?;
+    let lacks_key = match (section.encrypt, &section.key_file) {
+        (Some(true), None) => {
+            return Err((
+                "archive.key_file",
+                "missing, but encrypt = true needs it".to_owned(),
+            ));
+        }
+        (Some(false), Some(_)) => {
+            let text = "is false, but key_file is set; remove one of them";
+            return Err(("archive.encrypt", text.to_owned()));
+        }
+        (None, None) => url.scheme() != "file",
+        (Some(false), None) | (Some(true) | None, Some(_)) => false,
+    };
     let keys = section
         .key_file
         .as_deref()
@@ -99,6 +116,7 @@ pub(super) fn read(section: ArchiveSection) -> Result<Archive, (&'static str, St
         drill_interval_s: deadline(section.drill_interval)
             .map_err(|text| ("archive.drill_interval", text))?,
         url: section.url,
+        lacks_key,
         is_of_stream: false,
         endpoint: section.endpoint,
         region: section.region,

@@ -47,7 +47,7 @@ pub struct NewSource {
     /// The source's RSA public key in PEM format, used to encrypt the password on an unencrypted
     /// connection. An empty string removes it.
     pub public_key: Option<String>,
-    /// Whether to accept any RSA public key that the server sends.
+    /// Whether to accept any RSA key or certificate, so that an impostor can obtain the password.
     pub get_public_key: Option<bool>,
     /// Set by [`with_defaults`](Self::with_defaults).
     #[serde(skip)]

@@ -16,6 +16,11 @@ pub struct File {
     /// index and the node's identity.
     #[cfg_attr(feature = "schema", schemars(extend("format" = "path")))]
     pub(super) data: PathBuf,
+    /// States that the data directory is on an encrypted disk. kingbus does not encrypt it, so a source
+    /// with `binlog_encryption` needs this on every node.
+    /// Default: `false`
+    #[serde(default)]
+    pub(super) disk_encrypted: bool,
     /// Size of a new log segment file, in MiB: 8 to 4096. The disk counts as nearly full when fewer
     /// than four segments fit.
     /// Default: `256`
@@ -104,9 +109,12 @@ pub(super) struct ArchiveSection {
     pub(super) instance_role: bool,
     /// File of encryption keys, one per line, each 64 hexadecimal digits. The first key encrypts;
     /// all of them decrypt.
-    /// Default: no encryption
+    /// Default: no encryption, for which a new bucket needs `encrypt = false`
     #[cfg_attr(feature = "schema", schemars(extend("format" = "path")))]
     pub(super) key_file: Option<PathBuf>,
+    /// `false` accepts that a bucket without `key_file` holds binlog and backups in clear text.
+    /// Default: a new bucket needs `key_file`, and a directory does not
+    pub(super) encrypt: Option<bool>,
     /// The recovery point objective: transactions in the open binlog file are archived within this
     /// time. From 1s to 1d.
     /// Default: `"5min"`
@@ -249,6 +257,9 @@ pub(super) struct AdminSection {
     /// File containing the token. The node creates it if it is missing.
     #[cfg_attr(feature = "schema", schemars(extend("format" = "path")))]
     pub(super) token_file: Option<PathBuf>,
+    /// `false` accepts that without a token, every local user has full control.
+    /// Default: `true`
+    pub(super) require_token: Option<bool>,
     /// A read-only token for metrics and status. Set the same value on every node.
     pub(super) monitor_token: Option<String>,
     /// File containing the monitoring token.
@@ -360,7 +371,7 @@ pub(super) struct SourceSection {
     /// password when TLS is not in use.
     #[cfg_attr(feature = "schema", schemars(extend("format" = "path")))]
     pub(super) public_key: Option<PathBuf>,
-    /// Accept any RSA public key that the server sends. Use only on a trusted network.
+    /// Accept any RSA key or certificate, so that an impostor at this address can obtain the password.
     /// Default: `false`
     #[serde(default)]
     pub(super) get_public_key: bool,

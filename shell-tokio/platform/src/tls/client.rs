@@ -2,16 +2,20 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use kingbus_protocol::encryption::{Encryption, PublicKey, SslMode};
+use kingbus_source::trust::Issuer;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::{verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
+use super::issuer::issuer;
 use super::{Stream, certificates, private_key, provider, reason, roots_of};
 use crate::os::TcpStream;
 use crate::secret::{Keys, Secret, WrongSecret, rsa};
@@ -94,17 +98,18 @@ pub fn check_source(encryption: &Encryption, keys: &Keys) -> Result<(), (&'stati
     config(encryption, key.as_ref()).map(drop)
 }
 
-/// Upgrades a connection to the source at `host` to TLS.
+/// Upgrades a connection to the source at `host` to TLS, and returns what that has proved.
 pub async fn encrypt(
     stream: TcpStream,
     host: &str,
     encryption: &Encryption,
     keys: &Keys,
-) -> Result<Stream, TlsError> {
+) -> Result<(Stream, Issuer), TlsError> {
     let key = encryption.key.as_ref().map(|key| keys.open(key));
     let key = key.transpose().map_err(TlsError::Secret)?;
     let config = config(encryption, key.as_ref());
-    let config = config.map_err(|(setting, text)| TlsError::Setting { setting, text })?;
+    let (config, verifier) =
+        config.map_err(|(setting, text)| TlsError::Setting { setting, text })?;
     let name = match ServerName::try_from(host.to_owned()) {
         Err(_) if encryption.mode == SslMode::VerifyIdentity => {
             return Err(TlsError::HostName {
@@ -114,9 +119,13 @@ pub async fn encrypt(
         Err(_) => ServerName::try_from(NAMELESS).expect("a name"),
         Ok(name) => name,
     };
-    let shaken = TlsConnector::from(Arc::new(config)).connect(name, stream);
+    let shaken = TlsConnector::from(Arc::new(config)).connect(name.clone(), stream);
     match timeout(HANDSHAKE_MAX, shaken).await {
-        Ok(Ok(stream)) => Ok(Stream::Encrypted(Box::new(stream.into()))),
+        Ok(Ok(stream)) => {
+            let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
+            let issuer = verifier.issuer(chain, &name);
+            Ok((Stream::Encrypted(Box::new(stream.into())), issuer))
+        }
         Ok(Err(error)) => Err(TlsError::Handshake(error)),
         Err(_) => Err(TlsError::Timeout),
     }
@@ -126,21 +135,23 @@ pub async fn encrypt(
 fn config(
     encryption: &Encryption,
     key: Option<&Secret>,
-) -> Result<ClientConfig, (&'static str, String)> {
+) -> Result<(ClientConfig, Arc<Verifier>), (&'static str, String)> {
+    let verifier = Arc::new(Verifier::new(encryption)?);
     let builder = ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
         .expect("versions that the provider has")
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(Verifier::new(encryption)?));
+        .with_custom_certificate_verifier(verifier.clone());
     let (Some(certificate), Some(key)) = (&encryption.certificate, key) else {
-        return Ok(builder.with_no_client_auth());
+        return Ok((builder.with_no_client_auth(), verifier));
     };
     let chain = certificates(certificate).map_err(|error| ("ssl_cert", error.to_string()))?;
     let key = private_key(key).map_err(|error| ("ssl_key", error.to_string()))?;
-    builder.with_client_auth_cert(chain, key).map_err(|error| {
+    let config = builder.with_client_auth_cert(chain, key).map_err(|error| {
         let text = format!("does not match the certificate in ssl_cert: {error}");
         ("ssl_key", text)
-    })
+    })?;
+    Ok((config, verifier))
 }
 
 /// Verifies the source's certificate according to the SSL mode.
@@ -149,6 +160,8 @@ struct Verifier {
     /// `None` disables verification, as in MySQL clients.
     authorities: Option<Arc<WebPkiServerVerifier>>,
     by_name: bool,
+    /// Whether the server has proved that it has its certificate's key.
+    has_key: AtomicBool,
 }
 
 impl Verifier {
@@ -165,7 +178,30 @@ impl Verifier {
                 .transpose()
                 .map_err(|error| ("ssl_ca", error.to_string()))?,
             by_name: encryption.mode == SslMode::VerifyIdentity,
+            has_key: AtomicBool::new(false),
         })
+    }
+
+    fn issuer(&self, chain: &[CertificateDer<'_>], name: &ServerName<'_>) -> Issuer {
+        if self.authorities.is_some() {
+            Issuer::Verified
+        } else if self.has_key.load(Ordering::Relaxed) {
+            issuer(chain, name)
+        } else {
+            Issuer::Unknown
+        }
+    }
+
+    /// Without verification, a certificate that rustls cannot read must not fail the handshake.
+    fn signed(
+        &self,
+        checked: Result<HandshakeSignatureValid, Error>,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.has_key.store(checked.is_ok(), Ordering::Relaxed);
+        match self.authorities {
+            Some(_) => checked,
+            None => Ok(HandshakeSignatureValid::assertion()),
+        }
     }
 }
 
@@ -203,12 +239,13 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        match &self.authorities {
-            Some(authorities) => {
-                authorities.verify_tls12_signature(message, certificate, signature)
-            }
-            None => Ok(HandshakeSignatureValid::assertion()),
-        }
+        let algorithms = provider().signature_verification_algorithms;
+        self.signed(verify_tls12_signature(
+            message,
+            certificate,
+            signature,
+            &algorithms,
+        ))
     }
 
     fn verify_tls13_signature(
@@ -217,12 +254,13 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        match &self.authorities {
-            Some(authorities) => {
-                authorities.verify_tls13_signature(message, certificate, signature)
-            }
-            None => Ok(HandshakeSignatureValid::assertion()),
-        }
+        let algorithms = provider().signature_verification_algorithms;
+        self.signed(verify_tls13_signature(
+            message,
+            certificate,
+            signature,
+            &algorithms,
+        ))
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

@@ -3,6 +3,7 @@
 mod authority;
 mod certificate;
 mod client;
+mod issuer;
 mod peer_certificates;
 mod server;
 mod stream;

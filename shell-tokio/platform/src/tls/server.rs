@@ -56,7 +56,9 @@ pub fn acceptor_of(
     authorities: Option<&str>,
 ) -> Result<Acceptor, SettingError> {
     let (certificate, key) = authority.issue(&own_names(listen, advertised));
-    with(vec![certificate], key, authorities)
+    // Like MySQL, send the CA too, so that another kingbus can record it.
+    let ca = certificates(&authority.pem()).expect("it is a certificate");
+    with([vec![certificate], ca].concat(), key, authorities)
 }
 
 fn own_names(listen: &str, advertised: &[&str]) -> Vec<String> {

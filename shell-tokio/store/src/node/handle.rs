@@ -486,7 +486,10 @@ impl NodeHandle {
     }
 
     /// Requests a change, and records it in the timeline if it is an operator's.
-    async fn request(&self, request: impl FnOnce(u64) -> AdminInput) -> Result<(), Refusal> {
+    pub(super) async fn request(
+        &self,
+        request: impl FnOnce(u64) -> AdminInput,
+    ) -> Result<(), Refusal> {
         let mut pending = None;
         let answer = self.ask(|token| {
             let input = request(token);

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use kingbus_base::types::StreamId;
 use kingbus_binlog::gtid::Uuid;
-use kingbus_platform::config::{Cluster, Config, token};
+use kingbus_platform::config::{Cluster, Config, ConfigError, token};
 use kingbus_platform::os;
 use kingbus_platform::secret::{Secret, mac};
 use serde::{Deserialize, Serialize};
@@ -73,6 +73,9 @@ struct Owner {
     /// Whether a standalone node's secret is kept outside of the directory.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     has_external_secret: bool,
+    /// False in a directory from before the admin token and the archive's key were required.
+    #[serde(default)]
+    requires_protection: bool,
 }
 
 impl Owner {
@@ -134,8 +137,26 @@ impl Identity {
 
 /// Returns the server UUID in the data directory, if that can be read. The node may be running.
 pub fn stored_uuid(config: &Config) -> Option<Uuid> {
-    let text = std::fs::read_to_string(config.data.join("node.toml")).ok()?;
-    Some(toml::from_str::<Owner>(&text).ok()?.server_uuid)
+    Some(stored_owner(config)?.server_uuid)
+}
+
+/// Refuses a configuration that leaves the admin port or a bucket unprotected. A node that has run with an
+/// earlier release gets an alert instead.
+pub fn check_protection(config: &Config) -> Result<(), ConfigError> {
+    match config.options.protection.omissions().next() {
+        Some(text) if stored_owner(config).is_none_or(|owner| owner.requires_protection) => {
+            Err(ConfigError {
+                file: config.file.clone(),
+                key: String::new(),
+                text: text.to_owned(),
+            })
+        }
+        Some(_) | None => Ok(()),
+    }
+}
+
+fn stored_owner(config: &Config) -> Option<Owner> {
+    toml::from_str(&fs::read_to_string(config.data.join("node.toml")).ok()?).ok()
 }
 
 fn owner(config: &Config, directory: &Directory) -> Result<Owner, IdentityError> {
@@ -151,6 +172,7 @@ fn owner(config: &Config, directory: &Directory) -> Result<Owner, IdentityError>
             server_uuid,
             server_id: Some(server_id(server_uuid)),
             has_external_secret: false,
+            requires_protection: true,
         };
         owner.store(directory)?;
         return Ok(owner);

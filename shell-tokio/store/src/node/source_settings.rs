@@ -9,11 +9,15 @@ use kingbus_base::version::Version;
 use kingbus_binlog::gtid::Uuid;
 use kingbus_failover::{Request, Role};
 use kingbus_log::state::catalog::{Catalog, SourceDefinition};
+use kingbus_log::state::failover_state::Server;
 use kingbus_log::state::streams::Stream;
+use kingbus_log::state::verification::CaKey;
+use kingbus_node::io::AdminInput;
 use kingbus_platform::config::new_source::{NewSource, describe};
 use kingbus_platform::secret::Keys;
 use kingbus_platform::tls;
 use kingbus_source::settings::{NamedSettings, SourceChange};
+use kingbus_sql_client::known_servers;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::handle::NodeHandle;
@@ -103,6 +107,18 @@ impl NodeHandle {
     pub fn registered(&self) -> Option<Stream> {
         let host = self.host.lock();
         host.view().registry().streams.get(&self.stream).cloned()
+    }
+
+    /// Replaces the key by which a server is recognized.
+    pub async fn accept_ca(&self, server: Server, key: CaKey) -> Result<(), Refusal> {
+        self.request(|token| AdminInput::AcceptCa {
+            token,
+            server: server.clone(),
+            key,
+        })
+        .await?;
+        known_servers::lock().accept(&server, key);
+        Ok(())
     }
 
     /// Writes the entries of a change to the Raft log.

@@ -27,6 +27,9 @@ const TRY_AGAIN: [ErrorCode; 6] = [
     ErrorCode::Unavailable,
 ];
 
+/// Released binaries reject this key.
+const NO_TOKEN: &str = "require_token = false\n";
+
 /// One node, with its directory, its ports, and its process while it is running.
 #[derive(Debug)]
 pub struct Node {
@@ -54,7 +57,7 @@ impl Node {
         let mut text = format!(
             "data = \"{}/data\"\n\
          [replicas]\nlisten = \"127.0.0.1:{replicas}\"\nuser = \"{REPL}\"\npassword = \"{REPL}\"\n\
-         [admin]\nlisten = \"127.0.0.1:{admin}\"\n\
+         [admin]\n{NO_TOKEN}listen = \"127.0.0.1:{admin}\"\n\
          [identity]\nserver_id = 33070\n\
          server_uuid = \"{SERVER_UUID}\"\n",
             directory.display(),
@@ -90,6 +93,7 @@ impl Node {
     /// Starts its process; see [`Node::wait_ready`].
     pub fn start(&mut self) {
         assert!(self.process.is_none(), "node {} is running", self.id);
+        self.adapt_config();
         let mut command = match self.wrap.split_first() {
             None => Command::new(&self.program),
             Some((first, rest)) => {
@@ -108,6 +112,27 @@ impl Node {
         command.env_remove("KINGBUS_ADMIN");
         let name = format!("node {}", self.id);
         self.process = Some(Process::start(&name, command, &self.log_file()));
+    }
+
+    fn is_older_release(&self) -> bool {
+        let mut probe = Command::new(&self.program);
+        probe.args(["source", "accept-ca", "--help"]);
+        self.program != binaries::kingbus() && !probe.output().expect("it runs").status.success()
+    }
+
+    /// Leaves only the keys that its binary knows.
+    fn adapt_config(&self) {
+        let Ok(text) = fs::read_to_string(self.config()) else {
+            return;
+        };
+        let disabled = format!("# {NO_TOKEN}");
+        let mut adapted = text.replace(&disabled, NO_TOKEN);
+        if self.is_older_release() {
+            adapted = adapted.replace(NO_TOKEN, &disabled);
+        }
+        if adapted != text {
+            fs::write(self.config(), adapted).expect("it can be written");
+        }
     }
 
     /// Adds a `[cluster]` section that lists only this node to its configuration.
@@ -141,7 +166,14 @@ impl Node {
         } else {
             "[archive]\n"
         };
-        fs::write(self.config(), format!("{before}{head}{section}")).expect("it can be written");
+        let is_plain_bucket = section.contains("endpoint") && !section.contains("key_file");
+        let waiver = if is_plain_bucket {
+            "encrypt = false\n"
+        } else {
+            ""
+        };
+        fs::write(self.config(), format!("{before}{head}{waiver}{section}"))
+            .expect("it can be written");
         let variables = s3::CREDENTIALS.map(|(name, value)| format!("{name}={value}"));
         self.wrap(&[&["env"][..], &variables.each_ref().map(String::as_str)].concat());
     }

@@ -8,7 +8,7 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use kingbus_admin_api::Done;
 use kingbus_admin_api::source::{
-    FailoverUpdate, NewCandidate, NewComparison, NewFailover, NewSwitch, leaders_source,
+    FailoverUpdate, NewCa, NewCandidate, NewComparison, NewFailover, NewSwitch, leaders_source,
     source_after,
 };
 use kingbus_api::failover::{CandidateStatus, Check, CheckCode, FailoverStatus};
@@ -19,6 +19,7 @@ use kingbus_base::invalid::InvalidValue;
 use kingbus_failover::{Request, Switchover};
 use kingbus_log::state::failover_state::{Candidate, FailoverChange, Policy, PolicyUpdate, Server};
 use kingbus_log::state::safeguards::ComparisonResult;
+use kingbus_log::state::verification::CaKey;
 use kingbus_platform::config::new_source::NewSource;
 use kingbus_platform::config::user_input;
 use tokio::time::{Instant, sleep};
@@ -282,6 +283,15 @@ pub(crate) async fn end_maintenance(
     let server = server(&named).map_err(bad_request)?;
     info!("request to end the maintenance of {server}");
     port.done(|node| async move { node.set_maintenance(server, false).await })
+        .await
+}
+
+pub(crate) async fn accept_ca(port: Port, body: JsonBody<NewCa>) -> Result<Json<Done>, Response> {
+    let body = body.parse().map_err(bad_request)?;
+    let server = server(&body.server).map_err(bad_request)?;
+    let key: CaKey = body.fingerprint.parse().map_err(bad_request)?;
+    info!("request to accept the CA {key} for {server}");
+    port.done(|node| async move { node.accept_ca(server, key).await })
         .await
 }
 

@@ -18,6 +18,7 @@ use kingbus_binlog::gtid::Uuid;
 use kingbus_failover::{HookOptions, LoginRules};
 use kingbus_node::config::{NodeOptions, REPLICA_PASSWORD_BYTES_MAX, SEGMENT_BYTES_DEFAULT};
 use kingbus_node::members::rejoin::REJOIN_STEP;
+use kingbus_node::protection::Protection;
 use kingbus_protocol::compression::{Algorithms, CompressionSettings};
 
 use super::renewal::{Files, Inputs};
@@ -86,7 +87,8 @@ pub(super) fn parse(
              failover candidates cannot use it (error 3056)"
         );
     }
-    let options = NodeOptions {
+    let mut options = NodeOptions {
+        protection: Protection::default(),
         logins: LoginRules {
             has_long_password,
             is_private: false,
@@ -126,6 +128,18 @@ pub(super) fn parse(
         at.watch("archive.ca_file", archive.ca_file.as_deref());
         at.watch("archive.key_file", archive.key_file.as_deref());
     }
+    let requires_token = file.admin.require_token.unwrap_or(true);
+    let admin = at.admin(file.admin)?;
+    let archive = file.archive.map(archive::read).transpose();
+    let archive = archive.map_err(|(key, text)| at.error(key, text))?;
+    options.protection = Protection {
+        lacks_admin_token: requires_token
+            && admin.token.is_none()
+            && admin.token_file_missing.is_none(),
+        lacks_archive_key: archive.as_ref().is_some_and(|one| one.lacks_key),
+        has_plain_archive: archive.as_ref().is_some_and(|one| one.keys.is_empty()),
+        is_disk_encrypted: file.disk_encrypted,
+    };
     Ok(Config {
         file: path.to_owned(),
         data: at.path("data", &file.data)?,
@@ -135,7 +149,7 @@ pub(super) fn parse(
         limits: quantities.limits,
         options,
         replicas,
-        admin: at.admin(file.admin)?,
+        admin,
         identity,
         source: file.source.map(|section| at.source(section)).transpose()?,
         cluster,
@@ -143,8 +157,7 @@ pub(super) fn parse(
         name_servers: user_input::name_servers(&file.name_servers)
             .map_err(|text| at.error("name_servers", &text))?,
         hooks,
-        archive: (file.archive.map(archive::read).transpose())
-            .map_err(|(key, text)| at.error(key, text))?,
+        archive,
         certificates: at.certificates.into_inner(),
         inputs: Inputs {
             text: Secret::new(text),
