@@ -26,6 +26,7 @@ config:
   # archive:
   #   url: s3://my-bucket/shop
   #   region: eu-central-1
+  #   encrypt: false   # or key_file
 
 # The password of config.source.user. It is required at the installation, unless existingSecret has it.
 sourcePassword: ""
