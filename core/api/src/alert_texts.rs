@@ -307,8 +307,7 @@ impl Kind {
             Kind::CandidateDiffers => (
                 "candidate-differs",
                 Warning,
-                "A failover to it would change or lose rows, so it is promoted only if no other candidate \
-                 can be.",
+                "A failover to it would change or lose rows, so it is not promoted, read from or backed up.",
                 "Run `kingbus replicas rebuild HOST:PORT`. If you repair the rows yourself, run `kingbus \
                  replicas compare HOST:PORT` afterwards.",
             ),

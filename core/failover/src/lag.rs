@@ -192,6 +192,9 @@ fn read_problem(topology: Topology<'_>, server: &Server, watch: &Watch) -> Optio
     if let Some(reason) = stop_reason(topology, server, watch) {
         return Some(reason);
     }
+    if topology.view.differing_tables(server).is_some() {
+        return Some("differs from the source".to_owned());
+    }
     if watch.mismatch.is_some() {
         return Some(INCOMPLETE.to_owned());
     }

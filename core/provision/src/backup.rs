@@ -1,6 +1,5 @@
 //! Decides whether and how a server is backed up, and whether the result belongs to the stream.
 
-use kingbus_api::failover::CheckCode;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::failover_state::Server;
 use kingbus_mysql::{Observation, on, require};
@@ -40,7 +39,8 @@ pub struct DumpPlan {
 }
 
 impl Subject {
-    pub fn inspect(world: &mut dyn World, server: &Server) -> Result<Subject, Error> {
+    /// Without `force`, it refuses a server that is known to differ from the source.
+    pub fn inspect(world: &mut dyn World, server: &Server, force: bool) -> Result<Subject, Error> {
         refuse_node(world, server)?;
         let seen = on(world, server).observe()?;
         let mut channels = seen.channels.iter().flatten();
@@ -68,7 +68,12 @@ impl Subject {
         logged.union(&seen.replicated);
         let logged = check_gtids(world, &logged)?;
         let cluster = world.cluster()?;
-        let differs = cluster.warning(server, CheckCode::RowsDiffer);
+        let differs = cluster.known_difference(server).is_some() && cluster.source != *server;
+        if differs && !force {
+            let reason =
+                "its rows differ from the source's. Back up another server, or add --force";
+            return Err(Problem::CannotBackUp(reason.to_owned()).of(server));
+        }
         Ok(Subject {
             server: server.clone(),
             // MariaDB logs a transaction before it shows it.
@@ -78,7 +83,7 @@ impl Subject {
                 logged.clone()
             },
             logged,
-            differs: differs.is_some() && cluster.source != *server,
+            differs,
             seen,
         })
     }

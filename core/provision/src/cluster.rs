@@ -41,7 +41,19 @@ impl Cluster {
 
     /// Whether the source was promoted although its rows were known to differ.
     pub fn doubts_source(&self) -> bool {
-        self.warning(&self.source, CheckCode::RowsDiffer).is_some()
+        self.known_difference(&self.source).is_some()
+    }
+
+    /// Describes how a comparison has found a server to differ. That is a blocker for a candidate, and a
+    /// warning for the source.
+    pub(crate) fn known_difference(&self, server: &Server) -> Option<&str> {
+        let candidate = self.candidate(server)?;
+        let mut checks = candidate.blockers.iter().chain(&candidate.warnings);
+        Some(
+            &checks
+                .find(|check| check.code == CheckCode::RowsDiffer)?
+                .text,
+        )
     }
 
     /// Returns the text of a candidate's warning.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use kingbus_api::failover::CheckCode;
 use kingbus_binlog::gtid::{GtidSet, Uuid};
 use kingbus_log::state::failover_state::Server;
 use kingbus_mysql::{GtidWait, ObjectName, on, printable};
@@ -144,15 +145,16 @@ pub(crate) fn has_tables(world: &mut dyn World, server: &Server) -> Result<(), E
     Err(Problem::MissingTable(printable(&name.unwrap_or_default())).of(server))
 }
 
-/// Waits until a candidate has no blocker.
+/// Waits until a candidate has no blocker, apart from differing rows. Comparing them again requires that it
+/// replicates.
 pub(crate) fn ready(world: &mut dyn World, server: &Server) -> Result<(), Error> {
     let mut blocker = "The leader has not checked it yet. See `kingbus candidates`.".to_owned();
     for _ in 0..READY_MS_MAX / POLL_MS {
-        match world
-            .cluster()?
-            .candidate(server)
-            .map(|one| one.blockers.first())
-        {
+        match world.cluster()?.candidate(server).map(|one| {
+            one.blockers
+                .iter()
+                .find(|check| check.code != CheckCode::RowsDiffer)
+        }) {
             Some(None) => return Ok(()),
             Some(Some(check)) => blocker.clone_from(&check.text),
             None => {}

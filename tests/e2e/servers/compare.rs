@@ -50,7 +50,7 @@ fn difference_is_named_and_raises_an_alert_until_it_is_gone() {
         shop.wider: the source has `a` char(3)";
     compare("").expect(1, expected);
     set.wait_alert("candidate-differs", "shop.items");
-    set.wait_check(1, "warnings", "rows_differ");
+    set.wait_check(1, "blockers", "rows_differ");
 
     tamper(replica, &changes.map(|[_, repair]| repair));
     compare("--tables shop.items").expect(0, "1 table(s), 3 row(s)");
@@ -92,6 +92,9 @@ fn difference_of_a_promoted_candidate_stays_visible_until_it_is_repaired() {
 
     operator
         .run(&format!("switchover {new}"))
+        .expect(1, "Differs from the source");
+    operator
+        .run(&format!("switchover {new} --force"))
         .expect(0, "Differs from the source");
     set.wait_alert("source-differs", "shop.items");
     wait::until("the summary names the table", || {

@@ -113,8 +113,11 @@ pub(crate) fn candidate(topology: Topology<'_>, server: &Server) -> Checks {
         return checks;
     }
     if let Some(tables) = topology.view.differing_tables(server) {
-        let text = format!("Differs from the source in {tables}, so it ranks last.");
-        checks.warn(CheckCode::RowsDiffer, text);
+        let text = format!(
+            "Differs from the source in {tables}. Rebuild it, or repair it and run `kingbus replicas \
+             compare {server}`."
+        );
+        checks.block(CheckCode::RowsDiffer, text);
     }
     let Some(seen) = topology.current(server) else {
         match topology.servers.get(server).and_then(|watch| watch.error()) {

@@ -64,3 +64,19 @@ fn candidate_that_cannot_connect_is_not_replicating_even_if_the_source_is_down()
         assert_eq!(replicating, [false, true], "{all:?}");
     }
 }
+
+#[test]
+fn candidate_that_differs_gets_no_reads_and_needs_force() {
+    let mut set = Fixture::new();
+    let safeguards = &mut set.node.applied.catalog.safeguards;
+    safeguards
+        .differing_tables
+        .insert(db(2), ["d.t".to_owned()].into());
+    set.start_maintenance(3);
+    let view = set.node.view();
+    let lags = LagMonitor::default().status(&set.reconciler, &view);
+    assert_eq!(lags[0].problem.as_deref(), Some("differs from the source"));
+    let chooser = set.reconciler.chooser(&view);
+    assert_eq!(chooser.best(true, false, true), None);
+    assert_eq!(chooser.best(true, true, false), Some((db(2), true)));
+}

@@ -1,6 +1,5 @@
 //! Chooses the server whose data is copied.
 
-use kingbus_api::failover::CheckCode;
 use kingbus_log::state::failover_state::Server;
 
 use crate::cluster::address;
@@ -57,11 +56,7 @@ fn check(
         }
         _ if marker::is_present(world, &donor)? => "its own rebuild has not finished".to_owned(),
         _ if !errant.is_empty() => format!("it has the errant GTIDs {}", gtids(&errant)),
-        _ if donor
-            .cluster
-            .warning(server, CheckCode::RowsDiffer)
-            .is_some() =>
-        {
+        _ if donor.cluster.known_difference(server).is_some() => {
             "its rows differ from the source's".to_owned()
         }
         _ if donor.seen.is_mariadb() && !donor.seen.is_on("log_replica_updates") => {

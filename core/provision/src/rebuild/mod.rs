@@ -13,7 +13,6 @@ pub(crate) mod dump;
 mod errant;
 pub(crate) mod safety;
 
-use kingbus_api::failover::CheckCode;
 use kingbus_base::checksum::crc32c;
 use kingbus_log::state::failover_state::Server;
 use kingbus_mysql::{Action, Threads};
@@ -168,7 +167,7 @@ impl Rebuild {
             )?,
         }
         let cluster = &target.cluster;
-        if let Some(text) = cluster.warning(&cluster.source, CheckCode::RowsDiffer) {
+        if let Some(text) = cluster.known_difference(&cluster.source) {
             plan.notes.push(format!(
                 "{text} This may erase the only correct rows. List them with `kingbus replicas compare \
                  {server}`."

@@ -56,12 +56,15 @@ pub(crate) struct CreateArgs {
     /// Let a dump block a writable server's writes, as it must for tables other than InnoDB
     #[arg(long)]
     allow_lock: bool,
+    /// Back up a server even if `kingbus replicas compare` has found that its rows differ
+    #[arg(long)]
+    force: bool,
     /// The file to which COMMAND writes the backup's GTIDs, such as xtrabackup_info
     #[arg(long, value_name = "FILE", requires = "command")]
     gtids_file: Option<PathBuf>,
     /// Instead of --host: a tool that writes a backup to its standard output
     #[arg(last = true, requires = "gtids_file")]
-    #[arg(conflicts_with_all = ["host", "port", "method", "allow_lock"])]
+    #[arg(conflicts_with_all = ["host", "port", "method", "allow_lock", "force"])]
     command: Vec<OsString>,
     #[command(flatten)]
     login: LoginArgs,
@@ -143,7 +146,7 @@ impl CreateArgs {
             return attempt.external(&self.command, file);
         };
         let server = server_at(host, self.port)?;
-        let subject = Subject::inspect(&mut attempt.world, &server)?;
+        let subject = Subject::inspect(&mut attempt.world, &server, self.force)?;
         let mut backup = match self.method {
             MethodArg::Dump => attempt.dump(&server, &subject, self.allow_lock)?,
             MethodArg::MariadbBackup => attempt.physical(&server, &subject)?,
@@ -203,7 +206,7 @@ impl Attempt {
         backup.rounded_column.clone_from(&plan.rounded_column);
         // The session has been idle for as long as the dump took.
         self.world.disconnect();
-        let end = Subject::inspect(&mut self.world, server)?.logged;
+        let end = Subject::inspect(&mut self.world, server, subject.differs)?.logged;
         let caveat = match ddl_during_dump(&self.client, &backup.gtids, &end)? {
             Some(gtid) => Some(Caveat::Ddl(gtid)),
             // The plan has refused those that were prepared earlier, and a restore applies later ones.
