@@ -14,6 +14,9 @@ use crate::view::Stream;
 pub enum Role {
     Source,
     Candidate,
+    /// A source whose commits kingbus would acknowledge, although the operator has not asked for that. Only
+    /// cluster version 7 has it.
+    AcknowledgedSource,
 }
 
 /// Why it must not be. Each text follows the server's address.
@@ -48,6 +51,14 @@ pub(crate) enum Objection {
         "may have been replaced by a failover that the recovered log does not have. See `kingbus status`."
     )]
     Unconfirmed,
+    #[error(
+        "has a semi-sync replica. If kingbus acknowledged commits in its place, a failover to that replica \
+         could lose them. Add --semi-sync=false, or --semi-sync if kingbus is to replace it. In a file or \
+         over HTTP, set semi_sync."
+    )]
+    Standby,
+    #[error("cannot be checked for semi-sync replicas.")]
+    StandbyUnknown,
 }
 
 impl Topology<'_> {
@@ -60,6 +71,7 @@ impl Topology<'_> {
     ) -> Option<Objection> {
         match role {
             Role::Candidate => self.objection_to_candidate(server, seen?),
+            Role::AcknowledgedSource => self.objection_to_acknowledging(seen),
             Role::Source if self.view.is_source(server) => self.objection_to_same_source(server),
             Role::Source if self.view.is_in_maintenance(server) => Some(Objection::Maintenance),
             Role::Source => match seen {
@@ -67,6 +79,16 @@ impl Topology<'_> {
                 None => self.objection_to_unobserved_source(server),
             },
         }
+    }
+
+    fn objection_to_acknowledging(&self, seen: Option<&Observation>) -> Option<Objection> {
+        let Some(seen) = seen else {
+            return Some(Objection::StandbyUnknown);
+        };
+        // Another address of the source changes nothing for its standby.
+        let acknowledges =
+            self.view.semi_sync_since.is_some() && Some(seen.uuid) == self.source_uuid();
+        (!acknowledges && seen.has_standby(false)).then_some(Objection::Standby)
     }
 
     /// A server without GTIDs is accepted, because it may only have to be set up yet.

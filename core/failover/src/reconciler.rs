@@ -14,7 +14,7 @@ use kingbus_log::state::safeguards::SafeguardChange;
 use kingbus_mysql::{Observation, VisitResult};
 use serde::{Deserialize, Serialize};
 
-use crate::admission::Role;
+use crate::admission::{Objection, Role};
 use crate::choice::{Chooser, Setbacks};
 use crate::hooks::{HOOK_TIMEOUT_MS, HookRuns};
 use crate::liveness::Liveness;
@@ -208,11 +208,10 @@ impl Reconciler {
             }
             Request::Admit(definition, role) => {
                 let server = definition.server();
-                if view.is_source(&server)
+                let is_decided_by_log = view.is_source(&server)
                     || view.is_in_maintenance(&server)
-                    || server.is_service()
-                    || view.applied.executed.is_empty()
-                {
+                    || view.applied.executed.is_empty();
+                if server.is_service() || is_decided_by_log && role != Role::AcknowledgedSource {
                     self.refusal_to_admit(view, role, &server, None)
                 } else {
                     self.last_task += 1;
@@ -317,9 +316,11 @@ impl Reconciler {
         seen: Option<&Observation>,
     ) -> Option<Refusal> {
         let objection = self.topology(view).objection(role, server, seen)?;
-        Some(Refusal::rejected(format!(
-            "{server} {objection} Nothing was changed."
-        )))
+        let text = format!("{server} {objection} Nothing was changed.");
+        if objection == Objection::StandbyUnknown {
+            return Some(Refusal::unavailable(text));
+        }
+        Some(Refusal::rejected(text))
     }
 
     fn resolved(&mut self, view: &View<'_>, number: u64, result: Result<Targets, String>) {

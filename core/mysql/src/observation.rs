@@ -322,6 +322,14 @@ impl Observation {
         self.counter("rpl_semi_sync_source_clients")
     }
 
+    /// Whether the semi-sync replicas other than kingbus are enough for a commit.
+    pub fn has_standby(&self, kingbus_acknowledges: bool) -> bool {
+        let others = self
+            .semi_sync_clients()
+            .saturating_sub(kingbus_acknowledges.into());
+        self.semi_sync().is_some() && others >= self.acknowledgements()
+    }
+
     /// Returns the number of commits that are waiting for an acknowledgement.
     pub fn waiting_commits(&self) -> u64 {
         self.counter("rpl_semi_sync_source_wait_sessions")

@@ -117,6 +117,11 @@ pub enum Problem {
     )]
     NotAcknowledged,
     #[error(
+        "has another semi-sync replica, which would acknowledge commits that kingbus does not have. Move it \
+         behind kingbus with `kingbus replicas attach`, or disable semi-sync on it and restart its receiver."
+    )]
+    OtherAcknowledger,
+    #[error(
         "acknowledges the source's commits, and kingbus does not. They could block without it. Run `kingbus \
          source set --semi-sync` first."
     )]

@@ -32,11 +32,10 @@ pub(crate) fn plan(world: &mut dyn World, is_on: bool) -> Result<Plan, Error> {
     if !seen.has_semi_sync_plugin() {
         return Err(Problem::NoSemiSyncPlugin.of(&source));
     }
-    if await_clients(world, &source)? > 1 {
-        plan.notes.push(format!(
-            "{source} has another semi-sync replica, which can acknowledge a commit that kingbus does not \
-             have. Attach it to kingbus, or disable its semi-sync."
-        ));
+    // Enabling semi-sync sets the number of acknowledgements to one.
+    let needed = seen.semi_sync().map_or(1, |_| seen.acknowledgements());
+    if await_clients(world, &source)? > needed {
+        return Err(Problem::OtherAcknowledger.of(&source));
     }
     if is_enabled(&seen) {
         return Ok(plan);

@@ -11,7 +11,7 @@ use kingbus_protocol::encryption::{Encryption, PublicKey, SslMode};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NamedSettings {
     pub server: Option<Server>,
-    /// Whether omitted settings return to their defaults. Those of TLS never do.
+    /// Whether omitted settings return to their defaults. Those of TLS and semi-sync never do.
     pub resets: bool,
     pub user: Option<String>,
     pub password: Option<Sealed>,
@@ -67,7 +67,7 @@ impl NamedSettings {
             start: (self.start.or(kept.map(|one| one.start.clone()))).unwrap_or(Start::Earliest),
             semi_sync: self
                 .semi_sync
-                .unwrap_or(kept.is_none_or(|one| one.semi_sync)),
+                .unwrap_or(stored.is_none_or(|one| one.semi_sync)),
             compression: CompressionSettings::of_settings(Some(&algorithms), level)?,
             encryption,
         })
@@ -128,6 +128,8 @@ pub struct SourceChange {
     pub update: Option<SourceUpdate>,
     /// Whether the source is then replaced, which also ends a pause, a refusal and an operation.
     pub names_server: bool,
+    /// Whether kingbus would start to acknowledge a server's commits without being told to.
+    pub acknowledges_unasked: bool,
     pub definition: SourceDefinition,
 }
 
@@ -139,7 +141,10 @@ impl SourceChange {
         is_same: impl Fn(&Sealed, &Sealed) -> bool,
     ) -> Result<SourceChange, SettingError> {
         let names_server = named.server.is_some();
+        let names_semi_sync = named.semi_sync.is_some();
         let definition = named.merge(catalog.source.as_ref())?;
+        let is_new =
+            catalog.source.as_ref().map(SourceDefinition::server) != Some(definition.server());
         // Accounts are replicated, so a new password is also the candidates'.
         let before = catalog.source.as_ref().filter(|before| {
             (before.server(), &before.user) == (definition.server(), &definition.user)
@@ -160,6 +165,7 @@ impl SourceChange {
         Ok(SourceChange {
             update,
             names_server,
+            acknowledges_unasked: is_new && definition.semi_sync && !names_semi_sync,
             definition,
         })
     }
@@ -183,6 +189,28 @@ mod tests {
             password: Some(sealed(password)),
             ..NamedSettings::default()
         }
+    }
+
+    #[test]
+    fn only_a_new_server_without_the_setting_is_checked_for_a_standby() {
+        let unasked = |named: NamedSettings, source| {
+            let catalog = Catalog {
+                source,
+                ..Catalog::default()
+            };
+            let change = SourceChange::plan(named, &catalog, |a, b| a == b);
+            change.expect("valid").acknowledges_unasked
+        };
+        let db1 = account("db1", "repl", "p");
+        let told = NamedSettings {
+            semi_sync: Some(true),
+            ..db1.clone()
+        };
+        let stored = db1.clone().merge(None).ok();
+        assert!(unasked(db1.clone(), None));
+        assert!(unasked(account("db2", "repl", "p"), stored.clone()));
+        assert!(!unasked(told, None));
+        assert!(!unasked(db1, stored));
     }
 
     /// Returns a source in which no setting has its default.
@@ -231,7 +259,7 @@ mod tests {
         };
         let same = replace("db1");
         assert_eq!(same.encryption, verified().encryption);
-        assert!(same.semi_sync && same.compression == CompressionSettings::default());
+        assert!(!same.semi_sync && same.compression == CompressionSettings::default());
         let inherited = Encryption {
             public_key: PublicKey::None,
             ..verified().encryption

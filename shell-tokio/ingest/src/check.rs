@@ -3,7 +3,6 @@
 
 use kingbus_api::facts::SourceFacts;
 use kingbus_log::state::catalog::SourceDefinition;
-use kingbus_node::doctor;
 use kingbus_platform::config::Config;
 use kingbus_platform::secret::Keys;
 use kingbus_source::{Failure, Misconfiguration, Release, mariadb};
@@ -28,7 +27,7 @@ pub async fn has_standby(
     config: &Config,
 ) -> Result<bool, Failure> {
     let seen = crate::inspect(&crate::Identity::anonymous(keys), config, source).await?;
-    Ok(doctor::has_standby(&seen, false))
+    Ok(seen.has_standby(false))
 }
 
 fn found(source: &SourceDefinition, facts: &SourceFacts) -> String {

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use kingbus_api::refusal::Refusal;
-use kingbus_log::state::catalog::SourceDefinition;
+use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_log::state::catalog::{SourceDefinition, SourceUpdate};
 use kingbus_node::io::Event;
 use kingbus_platform::config::Source;
 use kingbus_platform::secret::{Keys, Secret};
@@ -48,7 +48,10 @@ fn settings(source: &Source) -> [(Setting, Vec<String>); 7] {
         (Setting::User, vec![source.user.clone()]),
         (Setting::Password, vec![source.password.reveal().to_owned()]),
         (Setting::Start, vec![format!("{:?}", source.start)]),
-        (Setting::SemiSync, vec![source.semi_sync.to_string()]),
+        (
+            Setting::SemiSync,
+            vec![source.semi_sync.unwrap_or(true).to_string()],
+        ),
         (Setting::Compression, vec![compression]),
         (
             Setting::Tls,
@@ -78,7 +81,7 @@ pub fn definition(source: &Source, keys: &Keys) -> SourceDefinition {
         user: source.user.clone(),
         password: keys.seal(&source.password),
         start: source.start.clone(),
-        semi_sync: source.semi_sync,
+        semi_sync: source.semi_sync.unwrap_or(true),
         compression: source.compression.clone(),
         encryption: source
             .tls
@@ -100,6 +103,7 @@ impl ConfiguredSource {
             .events
             .subscribe(|event| matches!(event, Event::CaughtUp | Event::SourceChanged { .. }));
         let mut logged = None;
+        let mut is_empty;
         loop {
             while !self.requests.events.is_caught_up() {
                 changes.wait().await;
@@ -107,7 +111,9 @@ impl ConfiguredSource {
             let Some(status) = self.requests.next_status().await else {
                 return;
             };
-            match configured::decide((host, *port), section, &Store::from(&*status)) {
+            let store = Store::from(&*status);
+            is_empty = store.is_empty;
+            match configured::decide((host, *port), section, &store) {
                 Decision::Apply => {
                     let Err(refusal) = self.apply(&changed).await else {
                         info!("configured the source {host}:{port} from the configuration file");
@@ -137,19 +143,73 @@ impl ConfiguredSource {
                 }
             }
         }
-        self.remember().await;
+        self.clone().remember().await;
+        if is_empty && self.source.semi_sync.is_none() {
+            self.acknowledge_unless_standby().await;
+        }
+    }
+
+    /// Turns on acknowledgements for a new cluster whose source could not be checked when it was stored.
+    async fn acknowledge_unless_standby(&self) {
+        let server = definition(&self.source, &self.keys).server();
+        while let Some(status) = self.requests.next_status().await {
+            let catalog = self.requests.catalog().await;
+            if let Ok(catalog) = catalog {
+                let is_undecided =
+                    |one: &SourceDefinition| one.server() == server && !one.semi_sync;
+                let Some(stored) = catalog.source.filter(is_undecided) else {
+                    return;
+                };
+                // Ingest finds out when the source is up, and knows how often it may try.
+                if status.source.state.is_connected() && self.decide_semi_sync(stored).await {
+                    return;
+                }
+                // The leader has decided, or has been told.
+                if status.leader.is_some_and(|id| id != status.node) && catalog.identity.is_some() {
+                    return;
+                }
+            }
+            sleep(RETRY_DELAY).await;
+        }
+    }
+
+    /// Returns whether it is decided.
+    async fn decide_semi_sync(&self, mut source: SourceDefinition) -> bool {
+        match self.requests.check_standby(&source).await {
+            Ok(()) => {
+                source.semi_sync = true;
+                let update = SourceUpdate {
+                    definition: Some(source),
+                    resealed: Vec::new(),
+                };
+                self.requests.update_source(update).await.is_ok()
+            }
+            Err(refusal) if refusal.code == ErrorCode::Rejected => {
+                warn!(
+                    "not acknowledging commits, because the source has a semi-sync replica. If kingbus is to \
+                     replace it, run `kingbus source set --semi-sync`"
+                );
+                true
+            }
+            Err(_) => false,
+        }
     }
 
     /// Stores the section. For the current source, only what was edited overrides the stored settings.
     async fn apply(&self, changed: &[Setting]) -> Result<(), Refusal> {
-        let (catalog, definition) = (
+        let (catalog, mut definition) = (
             self.requests.catalog().await?,
             definition(&self.source, &self.keys),
         );
         if catalog.source.as_ref().map(SourceDefinition::server) != Some(definition.server()) {
+            if self.source.semi_sync.is_none() {
+                definition.semi_sync = self.requests.check_standby(&definition).await.is_ok();
+            }
             return self.requests.set_source(Some(definition)).await;
         }
-        let edits = configured::edits(&definition, self.source.tls.mode.is_some(), changed);
+        let mut edits = configured::edits(&definition, self.source.tls.mode.is_some(), changed);
+        // Removing the key does not ask for acknowledgements.
+        edits.semi_sync = edits.semi_sync.and(self.source.semi_sync);
         let change = source_settings::plan_named(edits, &catalog, &self.keys);
         self.requests
             .change_source(change.map_err(Refusal::rejected)?)
@@ -184,7 +244,7 @@ mod tests {
             user: "repl".to_owned(),
             password: Secret::new("old"),
             start: Start::Earliest,
-            semi_sync: true,
+            semi_sync: None,
             compression: CompressionSettings::default(),
             tls: tls::Given::default(),
         }
@@ -197,7 +257,7 @@ mod tests {
         let keys = Keys::new(&Secret::new("another secret here")).with_previous(Some(&old));
         assert_eq!(fingerprints(&source(), &keys).compare(Some(&before)).1, []);
         let edited = Source {
-            semi_sync: false,
+            semi_sync: Some(false),
             ..source()
         };
         let (_, changed) = fingerprints(&edited, &keys).compare(Some(&before));

@@ -409,7 +409,7 @@ fn converted_configuration_starts_a_node() {
 }
 
 #[test]
-fn semi_sync_of_a_standby_is_not_weakened_in_silence() {
+fn kingbus_acknowledges_beside_a_standby_only_if_told_to() {
     let scratch = Scratch::new("init-standby");
     let start = |name, flag| Server::start_version(&scratch, name, Version::Maria11_8, &[flag]);
     let source = start("source", "--rpl-semi-sync-master-enabled");
@@ -430,13 +430,28 @@ fn semi_sync_of_a_standby_is_not_weakened_in_silence() {
     wait_same_executed(&source, &standby);
     assert!(!init_acknowledges());
 
+    // The node decides for itself if its file does not say.
+    let other = Scratch::new("file-standby");
+    let mut unasked = Cluster::prepare(&other, 1, false);
+    let file = unasked.nodes[0].config();
+    let text = fs::read_to_string(&file).expect("a configuration");
+    let section =
+        format!("[source]\nhost = \"{address}\"\nuser = \"{REPL}\"\npassword = \"{REPL}\"\n");
+    fs::write(&file, text + &section).expect("written");
+    unasked.bootstrap();
+    unasked.wait_source("streaming");
+    unasked.nodes[0].wait_output(&["source", "show"], "semi_sync: false");
+    drop(unasked);
+
     let cluster = Cluster::start(&scratch, 1);
     let node = &cluster.nodes[0];
-    let (output, _) = node.command(
-        &["source", "set", "--host", &address, "--user", REPL],
-        Some(REPL),
+    let set = ["source", "set", "--host", &address, "--user", REPL];
+    let (output, is_done) = node.command(&set, Some(REPL));
+    assert!(!is_done && output.contains("--semi-sync=false"), "{output}");
+    assert!(
+        node.command(&[&set[..], &["--semi-sync"]].concat(), Some(REPL))
+            .1
     );
-    assert!(output.contains("--semi-sync=false"), "{output}");
     node.wait_output(&["status"], "not guaranteed");
     node.succeeds(&["source", "set", "--semi-sync=false"]);
     node.wait_output_without(

@@ -83,7 +83,10 @@ pub(super) fn resolve(edit: &Edit<'_>) -> Result<Resolved, InvalidValue> {
             ));
         }
         keys.insert(ROLE.to_owned(), SOURCE.into());
-        steps.push(Step::SetSource(new.clone()));
+        steps.push(Step::SetSource {
+            source: new.clone(),
+            acknowledges_unasked: new.semi_sync && !edit.given.contains_key("semi_sync"),
+        });
     } else if source.is_some_and(|source| *source != new) {
         steps.push(Step::UpdateSource(new.clone()));
     }

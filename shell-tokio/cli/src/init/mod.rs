@@ -188,9 +188,10 @@ impl Outcome {
                     note(&format!("\n{found}"));
                     if facts.semi_sync_enabled == Some(true) && !args.replaces_0_8 {
                         let has_standby = check::has_standby(&definition, &keys, &config);
-                        self.choose_semi_sync(
-                            runtime.block_on(has_standby).map_err(anyhow::Error::from),
-                        );
+                        // Otherwise the node checks for itself.
+                        if runtime.block_on(has_standby).is_ok_and(|is_so| is_so) {
+                            self.leave_acknowledgements_to_standby();
+                        }
                     }
                     return Ok(Some(facts.version));
                 }
@@ -219,23 +220,15 @@ impl Outcome {
         }
     }
 
-    /// Leaves the acknowledgements to the source's standby, if it has one.
-    fn choose_semi_sync(&mut self, has_standby: Result<bool>) {
-        match (has_standby, &mut self.answers.source) {
-            (Ok(true), Some(source)) => {
-                source.more.push(("semi_sync", "false".to_owned()));
-                note(
-                    "  It already has a semi-sync replica, so kingbus will not acknowledge \
-                     (semi_sync = false). Otherwise a failover to that replica could lose commits. \
-                     If kingbus is to replace it, run `kingbus source set --semi-sync` first.\n",
-                );
-            }
-            (Err(error), _) => note(&format!(
-                "  Cannot check for other semi-sync replicas: {error:#}. If it has a standby, add \
-                 semi_sync = false to [source].\n"
-            )),
-            (Ok(_), _) => {}
+    fn leave_acknowledgements_to_standby(&mut self) {
+        if let Some(source) = &mut self.answers.source {
+            source.more.push(("semi_sync", "false".to_owned()));
         }
+        note(
+            "  It already has a semi-sync replica, so kingbus will not acknowledge (semi_sync = false). \
+             Otherwise a failover to that replica could lose commits. If kingbus is to replace it, run \
+             `kingbus source set --semi-sync` first.\n",
+        );
     }
 }
 

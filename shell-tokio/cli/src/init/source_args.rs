@@ -128,8 +128,9 @@ impl SourceArgs {
         if self.get_public_key {
             more.push(("get_public_key", "true".to_owned()));
         }
-        if self.is_asynchronous {
-            more.push(("semi_sync", "false".to_owned()));
+        // The kingbus 0.8 that is being replaced would be taken for a standby.
+        if self.is_asynchronous || self.replaces_0_8 {
+            more.push(("semi_sync", (!self.is_asynchronous).to_string()));
         }
         Ok(more)
     }

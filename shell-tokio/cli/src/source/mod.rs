@@ -120,7 +120,8 @@ struct ConnectionArgs {
     /// Where an empty cluster starts replicating: earliest, latest, or after a GTID set [default: earliest]
     #[arg(long = "after", value_name = "POSITION")]
     start: Option<String>,
-    /// Acknowledge transactions as a semi-sync replica [default: true]
+    /// Acknowledge transactions as a semi-sync replica. Required if a new source already has one
+    /// [default: true]
     #[arg(long, boolean())]
     semi_sync: Option<bool>,
     /// Connection compression: zlib, zstd, uncompressed, or a comma-separated list in order of preference

@@ -28,7 +28,8 @@ pub struct NewSource {
     pub password: Option<String>,
     /// `earliest` (the default), `now` or a GTID set. Used only when the store is empty.
     pub start: Option<String>,
-    /// Whether to act as a semi-synchronous replica; defaults to true.
+    /// Whether to act as a semi-synchronous replica; defaults to the stored value, or to true.
+    /// Required if a new source already has a semi-sync replica.
     pub semi_sync: Option<bool>,
     /// Compression algorithms, of which the first that the source supports is used; defaults to
     /// `uncompressed`.

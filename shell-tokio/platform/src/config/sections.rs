@@ -354,9 +354,8 @@ pub(super) struct SourceSection {
     #[serde(default)]
     pub(super) start: String,
     /// Acknowledge transactions once a quorum has them on disk, if the source requests it.
-    /// Default: `true`
-    #[serde(default = "yes")]
-    pub(super) semi_sync: bool,
+    /// Default: `true`, or `false` if the source already has a semi-sync replica
+    pub(super) semi_sync: Option<bool>,
     /// Connection compression: `zlib`, `zstd`, `uncompressed`, or a comma-separated list, of which
     /// the first that the source supports is used.
     /// Default: `"uncompressed"`
@@ -451,8 +450,4 @@ pub(super) struct NodeEntry {
 
 fn mysql_port() -> u16 {
     3306
-}
-
-fn yes() -> bool {
-    true
 }

@@ -418,7 +418,7 @@ fn source_starts_at_the_earliest_unless_told() {
     let set = "3e11fa47-71ca-11e1-9e33-c80aa9429562:1-5";
     let after = Start::After(set.parse().expect("a set"));
     assert_eq!(start(&format!("start = \"{set}\"")), after);
-    assert!(source("").expect("one").semi_sync);
+    assert_eq!(source("").expect("one").semi_sync, None);
 }
 
 #[test]

@@ -29,6 +29,11 @@ const REPORT_POLL: Duration = Duration::from_millis(50);
 /// How long a request waits for a new leader to apply its log, or to set the cluster version.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// How long the check for a standby may take. A source counts a closed connection of kingbus itself as a
+/// semi-sync replica until its next heartbeats.
+const STANDBY_TIMEOUT: Duration = Duration::from_secs(4);
+const STANDBY_POLL: Duration = Duration::from_millis(500);
+
 /// Validates a request to change the source. The error is a message for the user.
 pub fn plan(new: NewSource, catalog: &Catalog, keys: &Keys) -> Result<SourceChange, InvalidValue> {
     plan_named(new.named(catalog.source.as_ref(), keys)?, catalog, keys)
@@ -52,6 +57,39 @@ impl NodeHandle {
         once_ready(|| self.failover(Request::Admit(Box::new(server.clone()), role))).await
     }
 
+    /// Fails with `rejected` if kingbus would acknowledge in the place of one of this server's replicas, and
+    /// with another code if that is unknown. Until the upgrade is finalized, only an alert reports it.
+    pub async fn check_standby(&self, server: &SourceDefinition) -> Result<(), Refusal> {
+        self.wait_for_version().await;
+        let status = self.status().await;
+        if status.is_some_and(|status| status.cluster_version == Version::MINIMUM.0) {
+            return Ok(());
+        }
+        let mut result = Err(Refusal::unavailable("The server does not answer."));
+        let _ = timeout(STANDBY_TIMEOUT, async {
+            loop {
+                result = self.admit(server, Role::AcknowledgedSource).await;
+                if !result
+                    .as_ref()
+                    .is_err_and(|refusal| refusal.code == ErrorCode::Rejected)
+                {
+                    return;
+                }
+                sleep(STANDBY_POLL).await;
+            }
+        })
+        .await;
+        result
+    }
+
+    /// Fails only if the server is known to have a standby, because settings may be stored before they work.
+    pub async fn refuse_standby(&self, server: &SourceDefinition) -> Result<(), Refusal> {
+        match self.check_standby(server).await {
+            Err(refusal) if refusal.code == ErrorCode::Rejected => Err(refusal),
+            Ok(()) | Err(_) => Ok(()),
+        }
+    }
+
     /// Fails if the leader cannot log in to a server.
     pub async fn test_login(&self, server: &SourceDefinition) -> Result<(), Refusal> {
         once_ready(|| self.failover(Request::Test(Box::new(server.clone())))).await
@@ -71,6 +109,9 @@ impl NodeHandle {
     /// Like [`change_source`](Self::change_source), unless the leader objects to the server.
     pub async fn admit_and_change_source(&self, change: SourceChange) -> Result<(), Refusal> {
         self.admit(&change.definition, Role::Source).await?;
+        if change.acknowledges_unasked {
+            self.refuse_standby(&change.definition).await?;
+        }
         self.change_source(change).await
     }
 

@@ -104,6 +104,12 @@ async fn create(port: Port, body: JsonBody<NewStream>) -> Result<Json<Done>, Fai
     if let Some(source) = new.source {
         let change =
             source_settings::plan(source.with_defaults()?, &Catalog::default(), &port.keys)?;
+        if change.acknowledges_unasked {
+            port.node()
+                .await?
+                .refuse_standby(&change.definition)
+                .await?;
+        }
         stream.source = Some(Box::new(change.definition));
     }
     port.reserve_archived_ids().await?;

@@ -50,6 +50,9 @@ impl Port {
         let change = self.source_change(new).await?;
         let precheck = precheck::parse(query).map_err(bad_request)?;
         self.check_source(precheck, &change.definition).await?;
+        if change.acknowledges_unasked && !precheck.force {
+            self.refuse_standby(&change.definition).await?;
+        }
         Ok(change)
     }
 

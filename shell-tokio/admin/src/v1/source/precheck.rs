@@ -37,6 +37,12 @@ impl Port {
         self.precheck(precheck, new, Role::Source, is_working).await
     }
 
+    pub(crate) async fn refuse_standby(&self, new: &SourceDefinition) -> Result<(), Response> {
+        let node = self.node().await.map_err(node_refusal)?;
+        let result = node.refuse_standby(new).await;
+        result.map_err(|refusal| refused(StatusCode::CONFLICT, refusal))
+    }
+
     pub(crate) async fn check_candidate(
         &self,
         precheck: Precheck,
