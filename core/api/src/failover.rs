@@ -30,6 +30,10 @@ pub struct FailoverStatus {
     /// Whether automatic failover attaches the old source as a replica when it returns.
     #[serde(default)]
     pub attaches_old_source: bool,
+    /// Whether automatic failover promotes a candidate even if `failover_fence` is `none`.
+    #[serde(default, with = "crate::status::json_only")]
+    #[cfg_attr(feature = "schema", schemars(with = "bool"))]
+    pub allows_data_loss: bool,
     /// The failover or switchover in progress.
     #[serde(default)]
     pub operation: Option<OperationStatus>,
@@ -58,6 +62,11 @@ pub struct FailoverStatus {
 }
 
 impl FailoverStatus {
+    /// Whether automatic failover would wait for an operator, because the source has no fence.
+    pub fn awaits_fence(&self) -> bool {
+        self.promotes && self.failover_fence == Fence::None && !self.allows_data_loss
+    }
+
     /// Whether the server at the source's address does not have the stream's data.
     pub fn is_wrong_source(&self) -> bool {
         self.source_warnings

@@ -140,6 +140,12 @@ impl Chooser<'_> {
         {
             return Verdict::Blocked(obstacle);
         }
+        if cause == Cause::Unreachable && promotes && self.lacks_fence_for(&to) {
+            let text = "The source has no fence, so it may have acknowledged writes that no candidate has, \
+                        and may still take more. Bring the source back, or stop it and accept the loss with \
+                        `kingbus switchover`.";
+            return Verdict::Blocked(text.to_owned());
+        }
         if problem == Problem::Refused && self.may_acknowledge() {
             let text = "The source has lost transactions, and may have acknowledged others since. To \
                         discard the newer ones, run `kingbus switchover`.";

@@ -7,6 +7,7 @@ use kingbus_mysql::{Channel, Observation, REPLICA_ENABLED};
 
 use crate::checks::gtids;
 use crate::choice::Chooser;
+use crate::readiness;
 
 const OR_FORCE: &str = "or accept the loss with `kingbus switchover --force`.";
 
@@ -23,6 +24,18 @@ impl Chooser<'_> {
             Some(seen) => seen.is_writable() && seen.semi_sync_gap_now(0).is_some(),
             None => !self.topology.view.intents.source.waits_forever,
         }
+    }
+
+    /// Whether kingbus may not promote `to` on its own, because nothing stops the source's commits. If
+    /// somebody else has promoted it, waiting would save nothing.
+    pub(crate) fn lacks_fence_for(&self, to: &Server) -> bool {
+        let topology = self.topology;
+        let was_promoted = topology
+            .current(to)
+            .is_some_and(|seen| topology.was_promoted(to, seen));
+        readiness::fence(topology).0 == Fence::None
+            && !topology.view.policy().allows_data_loss
+            && !was_promoted
     }
 
     /// Explains why replacing an unreachable or stalled source by `to` could lose transactions.

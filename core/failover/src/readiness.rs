@@ -93,7 +93,13 @@ pub(crate) fn unsafe_promotion(topology: Topology<'_>) -> Option<String> {
     }
     watch.current()?;
     let risk = fence(topology).1?;
-    Some(format!("Automatic failover has no fence. {risk}"))
+    if view.policy().allows_data_loss {
+        return Some(format!("Automatic failover has no fence. {risk}"));
+    }
+    Some(format!(
+        "Automatic failover has no fence, so it would wait for an operator. {risk} To accept that loss, run \
+         `kingbus failover set --allow-data-loss`."
+    ))
 }
 
 /// Returns the fence that a failover would rely on, and the risk if there is none.

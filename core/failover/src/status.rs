@@ -24,6 +24,7 @@ impl Reconciler {
             after_ms: policy.after_ms,
             promotes: policy.promotes,
             attaches_old_source: policy.attaches,
+            allows_data_loss: policy.allows_data_loss,
             had_all: self.liveness.is_current_for_followers(view),
             failed: intents.failure.clone(),
             hook: self.hook_status(view),

@@ -45,6 +45,7 @@ fn commands() -> Vec<(&'static str, Command)> {
         after_ms: Some(9_000),
         promotes: Some(true),
         attaches: Some(false),
+        allows_data_loss: false,
     });
     let update = SinkUpdate {
         delivery: delivery_changes(Scn(1)),

@@ -530,6 +530,7 @@ fn policy_is_stored_in_the_oldest_format_that_holds_it() {
                 after_ms: Some(5_000),
                 promotes: true,
                 attaches,
+                allows_data_loss: false,
             }),
         };
         assert_eq!(command.version(), Version(version));

@@ -74,6 +74,7 @@ const FAILOVER: &[Key] = &[
     essential("after", Type::Text),
     key("promote", Type::Bool),
     key("attach_old_source", Type::Bool),
+    key("allow_data_loss", Type::Bool),
 ];
 const RETENTION: &[Key] = &[
     key("size", Type::Text),

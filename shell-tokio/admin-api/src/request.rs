@@ -173,9 +173,8 @@ mod tests {
         let switchover = endpoints::SWITCHOVER.body(&NewSwitch::default());
         assert_eq!(switchover.json().unwrap(), "{}");
         let policy = endpoints::SET_FAILOVER.body(&NewFailover {
-            after_ms: None,
-            promotes: false,
-            attach_old_source: false,
+            promotes: Some(false),
+            ..NewFailover::default()
         });
         assert_eq!(policy.json().unwrap(), r#"{"promotes":false}"#);
         let candidate = NewCandidate {

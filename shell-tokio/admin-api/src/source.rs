@@ -108,8 +108,8 @@ pub struct ReaderQuery {
     pub max_lag: Option<String>,
 }
 
-/// Body of `PUT /v1/source/failover`.
-#[derive(Deserialize, Serialize)]
+/// Body of `PUT /v1/source/failover`. With `after_ms`, any other setting that is omitted keeps its value.
+#[derive(Default, Deserialize, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NewFailover {
@@ -119,12 +119,12 @@ pub struct NewFailover {
     pub after_ms: Option<u64>,
     /// Whether failover makes a read-only candidate writable. Otherwise that must be done
     /// externally.
-    #[serde(default)]
-    pub promotes: bool,
+    pub promotes: Option<bool>,
     /// Whether the old source is attached as a replica when it returns without errant GTIDs.
-    #[serde(default, skip_serializing_if = "Not::not")]
-    #[cfg_attr(feature = "schema", schemars(!skip_serializing_if))]
-    pub attach_old_source: bool,
+    pub attach_old_source: Option<bool>,
+    /// Whether failover promotes a candidate even if the source has no fence. A request with `promotes`
+    /// must repeat it.
+    pub allow_data_loss: Option<bool>,
 }
 
 /// Body of `PATCH /v1/source/failover`. An omitted setting keeps its value.
@@ -138,6 +138,8 @@ pub struct FailoverUpdate {
     pub promotes: Option<bool>,
     /// Whether the old source is attached as a replica when it returns without errant GTIDs.
     pub attach_old_source: Option<bool>,
+    /// Whether failover promotes a candidate even if the source has no fence.
+    pub allow_data_loss: Option<bool>,
 }
 
 /// Body of `POST /v1/source/switch`.

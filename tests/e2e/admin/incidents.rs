@@ -11,7 +11,7 @@ fn run(node: &Node, line: &str) -> String {
 }
 
 #[test]
-fn failover_set_keeps_what_failover_enable_warns_of_turning_off() {
+fn new_failover_delay_keeps_the_other_settings() {
     let scratch = Scratch::new("failover-policy");
     let cluster = Cluster::start(&scratch, 1);
     let node = &cluster.nodes[0];
@@ -27,12 +27,14 @@ fn failover_set_keeps_what_failover_enable_warns_of_turning_off() {
     );
     assert!(run(node, "failover").contains("9 s, promotes the best candidate, and attaches"));
 
-    let text = run(node, "failover enable --after 30s");
-    for advice in ["failover set --promote", "failover set --attach-old-source"] {
-        assert!(text.contains(advice), "{text}");
-        run(node, advice);
-    }
+    run(node, "failover enable --after 30s");
     assert!(run(node, "failover").contains("30 s, promotes the best candidate, and attaches"));
+
+    run(node, "failover set --allow-data-loss");
+    run(node, "failover enable --after 40s");
+    assert!(run(node, "failover").contains("even without a fence"));
+    run(node, "failover enable --after 40s --promote");
+    assert!(!run(node, "failover").contains("even without a fence"));
 }
 
 #[test]

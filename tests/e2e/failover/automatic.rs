@@ -109,8 +109,9 @@ fn full_source_is_kept_and_a_blind_time_needs_an_operator() {
     };
     let mut set = ReplicaSet::start("blind", layout);
     let text = set.succeeds(&["failover", "enable", "--after", "1s", "--promote"]);
-    assert_contains(&text, &["no fence", "would lose"]);
-    set.wait_alert("source-misconfigured", "no fence");
+    assert_contains(&text, &["no fence", "will wait", "would lose"]);
+    set.wait_alert("source-misconfigured", "--allow-data-loss");
+    set.succeeds(&["failover", "set", "--allow-data-loss"]);
     set.wait_ready(1);
     wait_fence(&set, "failover_fence", "none");
     let keeps_source = |set: &ReplicaSet| {

@@ -45,7 +45,14 @@ fn delivers_every_acknowledged_row(version: Version) {
         Workload::Oltp,
         Duration::from_millis(20),
     );
-    set.succeeds(&["failover", "enable", "--after", "2s", "--promote"]);
+    set.succeeds(&[
+        "failover",
+        "enable",
+        "--after",
+        "2s",
+        "--promote",
+        "--allow-data-loss",
+    ]);
     clients.wait_commits(source, 300);
     set.wait_ready(1);
     set.servers[0].kill();

@@ -228,7 +228,14 @@ fn slow_faulty_promote_hook_raises_only_true_alerts() {
 
         // Without the old source, there is nothing to fall back to.
         set.wait_ready(0);
-        set.succeeds(&["failover", "enable", "--after", "1s", "--promote"]);
+        set.succeeds(&[
+            "failover",
+            "enable",
+            "--after",
+            "1s",
+            "--promote",
+            "--allow-data-loss",
+        ]);
         set.servers[1].process().freeze();
         let text = set.wait_alert("no-writable-server", "its promotion is not complete");
         wait::throughout("the alert stays", seconds(12), || {

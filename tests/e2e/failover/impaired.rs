@@ -128,7 +128,7 @@ fn slow_only_copy_is_awaited_while_its_applier_is_blocked() {
     move_to(direct, source.port());
     source.run(&[CREATE_BLOBS]);
     wait_same_executed(source, direct);
-    set.succeeds(&ARM);
+    set.succeeds(&[&ARM[..], &["--allow-data-loss"]].concat());
     set.wait_ready(1);
     let mut report = direct.connect();
     report

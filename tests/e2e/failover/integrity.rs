@@ -123,9 +123,9 @@ fn slow_options_decide_how_a_source_restarts_only_under_promote() {
     set.succeeds(&["switchover"]);
     set.wait_source(1);
     for promotes in [true, false] {
-        let policy = ["failover", "enable", "--after", "1h", "--promote"];
+        let promote = format!("--promote={promotes}");
         set.follower()
-            .eventually(&policy[..4 + usize::from(promotes)]);
+            .eventually(&["failover", "enable", "--after", "1h", &promote]);
         let query = "SELECT COUNT(*) FROM performance_schema.persisted_variables \
                      WHERE VARIABLE_NAME LIKE '%read_only'";
         let persisted = if promotes { 0 } else { 2 };
@@ -368,7 +368,14 @@ fn start(versions: Versions, nodes: usize) -> ReplicaSet {
 }
 
 fn enable_failover(set: &ReplicaSet, after: &str) -> String {
-    set.succeeds(&["failover", "enable", "--after", after, "--promote"])
+    set.succeeds(&[
+        "failover",
+        "enable",
+        "--after",
+        after,
+        "--promote",
+        "--allow-data-loss",
+    ])
 }
 
 /// Returns why `source set` refuses a server.

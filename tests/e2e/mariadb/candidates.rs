@@ -117,6 +117,7 @@ fn fail_over_with_a_waiting_commit(name: &str, version: Version) -> ReplicaSet {
         "--after",
         "2s",
         "--promote",
+        "--allow-data-loss",
         "--attach-old-source",
     ]);
     set.wait_ready(1);

@@ -35,7 +35,14 @@ pub(crate) fn switchover_and_failover_lose_nothing(version: Version) {
     set.wait_ready(1);
     set.servers[1].run(&["SET gtid_domain_id = 9", "CREATE DATABASE errant"]);
     set.wait_alert("candidate-diverged", &set.address(1));
-    set.succeeds(&["failover", "enable", "--after", "2s", "--promote"]);
+    set.succeeds(&[
+        "failover",
+        "enable",
+        "--after",
+        "2s",
+        "--promote",
+        "--allow-data-loss",
+    ]);
     set.wait_ready(2);
     set.servers[0].kill();
     set.wait_source(2);

@@ -133,7 +133,14 @@ impl Site {
 
     fn run_kingbus(&mut self, printed: &str) {
         let peers = [(); 3].map(|()| format!("127.0.0.1:{}", ports::free()));
+        // MariaDB has no fence without a hook.
+        let promote = if self.servers[0].version().is_mariadb() {
+            " --promote --allow-data-loss"
+        } else {
+            " --promote"
+        };
         let line = printed["kingbus".len()..]
+            .replace(" --promote", promote)
             .replace("db1", &address(&self.servers[0]))
             .replace("db2", &address(&self.servers[1]))
             .replace("kb1,kb2,kb3", &peers.join(","))

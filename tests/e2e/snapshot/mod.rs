@@ -50,7 +50,14 @@ pub(crate) fn replica_set(name: &str, version: Version) -> ReplicaSet {
 
 pub(crate) fn fail_over(set: &mut ReplicaSet) {
     set.wait_ready(1);
-    set.succeeds(&["failover", "enable", "--after", "2s", "--promote"]);
+    set.succeeds(&[
+        "failover",
+        "enable",
+        "--after",
+        "2s",
+        "--promote",
+        "--allow-data-loss",
+    ]);
     set.servers[0].kill();
     set.wait_source(1);
 }

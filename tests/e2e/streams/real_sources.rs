@@ -111,7 +111,10 @@ fn slow_three_versions_beside_a_hundred_scripted_sources() {
         })
     };
     wait_readiness(FailoverReadiness::Manual);
-    run(node, "failover enable --after 2s --promote --stream db0");
+    run(
+        node,
+        "failover enable --after 2s --promote --allow-data-loss --stream db0",
+    );
     wait_readiness(FailoverReadiness::Ready);
     run(node, "switchover --dry-run --stream db0");
     std::mem::replace(source, candidate).kill();

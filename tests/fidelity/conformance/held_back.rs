@@ -26,7 +26,14 @@ fn replay(version: Version) {
     };
     let mut set = ReplicaSet::start("held-back", layout);
     set.servers[0].run(&["SET GLOBAL rpl_semi_sync_master_wait_point = AFTER_COMMIT"]);
-    set.succeeds(&["failover", "enable", "--after", "1s", "--promote"]);
+    set.succeeds(&[
+        "failover",
+        "enable",
+        "--after",
+        "1s",
+        "--promote",
+        "--allow-data-loss",
+    ]);
     set.wait_ready(1);
 
     // The candidate is slow enough for the old source to return before it is promoted.

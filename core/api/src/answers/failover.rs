@@ -73,6 +73,9 @@ fn readiness(evidence: &Evidence<'_>, state: &FailoverStatus) -> StatusAnswer {
     if next.is_none() || !usable.iter().any(|one| one.ready) {
         return warning("Not ready", "No candidate has caught up.");
     }
+    if state.awaits_fence() {
+        return warning("No fence", "A failover would wait for an operator.").detail_if_any(next);
+    }
     if state.failover_fence == Fence::None {
         return warning(
             "No fence",

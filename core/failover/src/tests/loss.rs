@@ -72,6 +72,40 @@ fn new_source_that_is_gone_is_not_replaced_while_a_replica_has_more() {
     }
 }
 
+#[test]
+fn missing_fence_blocks_only_promotions_without_consent() {
+    let cases: &[Case<bool>] = &[
+        ("no fence", |_| {}, true),
+        (
+            "semi-sync",
+            |set| set.node.intents.source.waits_forever = true,
+            false,
+        ),
+        (
+            "consent",
+            |set| {
+                set.node
+                    .applied
+                    .catalog
+                    .failover_state
+                    .policy
+                    .allows_data_loss = true
+            },
+            false,
+        ),
+        (
+            "another tool has promoted it",
+            |set| set.see(2, promote),
+            false,
+        ),
+    ];
+    check(cases, |set| {
+        set.reconciler
+            .chooser(&set.node.view())
+            .lacks_fence_for(&db(2))
+    });
+}
+
 /// db2 is to replace db1, and db4 is next.
 fn with_unreachable_new_source() -> Fixture {
     let mut set = Fixture::new();

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::catalog::{SourceDefinition, Start};
 use super::intents::Intents;
+use super::stored::delay::Delay;
 
 /// Maximum number of failover candidates.
 pub const CANDIDATES_MAX: usize = 16;
@@ -72,14 +73,27 @@ pub struct Policy {
     pub promotes: bool,
     /// Whether the old source is attached as a replica when it returns.
     pub attaches: bool,
+    /// Whether kingbus promotes a candidate even if the source has no fence.
+    pub allows_data_loss: bool,
 }
 
-/// The settings to change in a [`Policy`]. It is stored as it is.
+/// The settings of a [`Policy`] that an operator has named.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct NamedPolicy {
+    pub after_ms: Option<u64>,
+    pub promotes: Option<bool>,
+    pub attaches: Option<bool>,
+    pub allows_data_loss: Option<bool>,
+}
+
+/// The settings to change in a [`Policy`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PolicyUpdate {
     pub after_ms: Option<u64>,
     pub promotes: Option<bool>,
     pub attaches: Option<bool>,
+    /// Takes effect only together with `after_ms`, with which it is stored.
+    pub allows_data_loss: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -88,9 +102,45 @@ pub enum PolicyError {
     Disabled,
     #[error("--attach-old-source requires --promote. Turn both on, or both off.")]
     AttachesWithoutPromoting,
+    #[error("--allow-data-loss requires --promote.")]
+    AllowsLossWithoutPromoting,
 }
 
 impl Policy {
+    /// Returns the policy after `failover enable`, or without a delay after `failover disable`. An omitted
+    /// setting keeps its value, except that a request that names `promotes` must repeat the consent to data
+    /// loss.
+    pub fn enabled(self, named: NamedPolicy) -> Result<Policy, PolicyError> {
+        let kept = named.after_ms.map_or(Policy::default(), |_| self);
+        let promotes = named.promotes.unwrap_or(kept.promotes);
+        let keeps_consent = kept.allows_data_loss && named.promotes.is_none();
+        let policy = Policy {
+            after_ms: named.after_ms,
+            promotes,
+            attaches: named.attaches.unwrap_or(kept.attaches && promotes),
+            allows_data_loss: named.allows_data_loss.unwrap_or(keeps_consent),
+        };
+        policy.validated()
+    }
+
+    /// Returns the update for `failover set`. The consent to data loss ends with the promotions.
+    pub fn plan_update(self, named: NamedPolicy) -> Result<PolicyUpdate, PolicyError> {
+        let promotes = named.promotes.unwrap_or(self.promotes);
+        let keeps_consent = self.allows_data_loss && promotes;
+        let allows_data_loss = named.allows_data_loss.unwrap_or(keeps_consent);
+        let changes_consent = allows_data_loss != self.allows_data_loss;
+        let after_ms = named.after_ms.or(self.after_ms.filter(|_| changes_consent));
+        let delay = Delay::new(after_ms, allows_data_loss);
+        let update = PolicyUpdate {
+            after_ms: delay.after_ms(),
+            promotes: named.promotes,
+            attaches: named.attaches,
+            allows_data_loss: delay.allows_data_loss(),
+        };
+        self.updated(update)?.validated()?;
+        Ok(update)
+    }
+
     pub fn updated(self, update: PolicyUpdate) -> Result<Policy, PolicyError> {
         if self.after_ms.is_none() {
             return Err(PolicyError::Disabled);
@@ -99,11 +149,27 @@ impl Policy {
             after_ms: update.after_ms.or(self.after_ms),
             promotes: update.promotes.unwrap_or(self.promotes),
             attaches: update.attaches.unwrap_or(self.attaches),
+            allows_data_loss: match update.after_ms {
+                Some(_) => update.allows_data_loss,
+                None => self.allows_data_loss,
+            },
         };
         if policy.attaches && !policy.promotes {
             return Err(PolicyError::AttachesWithoutPromoting);
         }
         Ok(policy)
+    }
+
+    /// Checks a new policy, and returns it with the delay that would be stored.
+    pub fn validated(self) -> Result<Policy, PolicyError> {
+        if self.attaches && !self.promotes {
+            return Err(PolicyError::AttachesWithoutPromoting);
+        }
+        if self.allows_data_loss && !self.promotes {
+            return Err(PolicyError::AllowsLossWithoutPromoting);
+        }
+        let after_ms = Delay::new(self.after_ms, self.allows_data_loss).after_ms();
+        Ok(Policy { after_ms, ..self })
     }
 }
 

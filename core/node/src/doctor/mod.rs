@@ -14,7 +14,6 @@ use kingbus_log::state::failover_state::Server;
 use kingbus_mysql::Observation;
 use kingbus_source::Failure;
 
-pub use self::servers::has_standby;
 use self::service::Service;
 
 /// Everything that the checks look at.

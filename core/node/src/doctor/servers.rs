@@ -60,7 +60,7 @@ pub(super) fn check_source(
             "See the alerts.",
         );
     }
-    if !kingbus_promotes && has_standby(seen, status.semi_sync) {
+    if !kingbus_promotes && seen.has_standby(status.semi_sync) {
         if !source.definition.semi_sync {
             let text = "Commits wait for another semi-sync replica. kingbus does not acknowledge.";
             return report.otherwise_ok("semi-sync", text);
@@ -89,14 +89,6 @@ pub(super) fn check_source(
         ),
     }
     report.otherwise_ok("semi-sync", "Commits wait until a quorum has them on disk.");
-}
-
-/// Whether the semi-sync replicas other than kingbus are enough for a commit.
-pub fn has_standby(seen: &Observation, kingbus_acknowledges: bool) -> bool {
-    let others = seen
-        .semi_sync_clients()
-        .saturating_sub(kingbus_acknowledges.into());
-    seen.semi_sync().is_some() && others >= seen.acknowledgements()
 }
 
 fn semi_sync(report: &mut Report, seen: &Observation, status: &SourceStatus) {
@@ -143,7 +135,7 @@ fn semi_sync(report: &mut Report, seen: &Observation, status: &SourceStatus) {
         report.warn("semi-sync", text, &change("wait_point", "'AFTER_SYNC'"));
     }
 
-    if has_standby(seen, status.semi_sync) {
+    if seen.has_standby(status.semi_sync) {
         let text = "Other semi-sync replicas can acknowledge a commit before kingbus has it.";
         let fix = "Unless another tool may promote them, disable semi-sync on them, or let them \
             replicate from kingbus.";
@@ -234,9 +226,11 @@ pub(super) fn check_failover(
     report.otherwise_ok("automatic", text);
 
     if status.failover_fence == Fence::None {
-        let verdict = status
-            .after_ms
-            .map_or(Verdict::Warning, |_| Verdict::Failed);
+        let verdict = if status.after_ms.is_none() || status.allows_data_loss {
+            Verdict::Warning
+        } else {
+            Verdict::Failed
+        };
         let risk = status.fence_risk.as_deref();
         let text = risk.unwrap_or("An unreachable source would not be fenced.");
         let fix = "Configure a `fence` hook. On MySQL 8.0 and later, semi-sync is a fence too, with a \

@@ -18,12 +18,16 @@ use serde::{Deserialize, Serialize};
 enum Field {
     /// An alert that version 6 does not know, for which it would drop the whole report.
     Alert(Alert),
+    AllowsDataLoss,
 }
 
 /// Returns the trailer of a report, and removes from the report what must travel only there.
 pub(super) fn take(report: &mut Report) -> Vec<u8> {
     let newer = report.alerts.extract_if(.., |alert| alert.kind.is_tagged());
-    let fields: Vec<_> = newer.map(|alert| encode(&Field::Alert(alert))).collect();
+    let mut fields: Vec<_> = newer.map(|alert| encode(&Field::Alert(alert))).collect();
+    if failover(report).is_some_and(|status| status.allows_data_loss) {
+        fields.push(encode(&Field::AllowsDataLoss));
+    }
     let source = report.source.as_ref().map(SourceTrailer::of);
     let names: Vec<_> = report.replicas.iter().map(|one| &one.name).collect();
     encode(&(
@@ -53,8 +57,17 @@ pub(crate) fn apply(report: &mut Report, trailer: &[u8]) {
     for field in fields.into_iter().flat_map(postcard::from_bytes) {
         match field {
             Field::Alert(alert) => report.alerts.push(alert),
+            Field::AllowsDataLoss => {
+                if let Some(status) = failover(report) {
+                    status.allows_data_loss = true;
+                }
+            }
         }
     }
+}
+
+fn failover(report: &mut Report) -> Option<&mut FailoverStatus> {
+    report.source.as_mut()?.failover_state.as_mut()
 }
 
 fn encode(value: &impl Serialize) -> Vec<u8> {

@@ -313,6 +313,7 @@ fn failover_change(change: &FailoverChange) -> Option<(Verb, String)> {
             after_ms,
             promotes,
             attaches,
+            allows_data_loss,
         }) => match after_ms {
             Some(ms) => {
                 let options = match (promotes, attaches) {
@@ -320,7 +321,11 @@ fn failover_change(change: &FailoverChange) -> Option<(Verb, String)> {
                     (true, false) => "with --promote",
                     (false, _) => "without --promote",
                 };
-                let object = format!("automatic failover after {} s, {options}", *ms as f64 / 1e3);
+                let mut object =
+                    format!("automatic failover after {} s, {options}", *ms as f64 / 1e3);
+                if *allows_data_loss {
+                    object += ", allowing data loss";
+                }
                 (("enable", "Enabled"), object)
             }
             None => (("disable", "Disabled"), "automatic failover".to_owned()),
@@ -334,6 +339,9 @@ fn failover_change(change: &FailoverChange) -> Option<(Verb, String)> {
                 update
                     .attaches
                     .map(|is_on| format!(" --attach-old-source={is_on}")),
+                update
+                    .allows_data_loss
+                    .then(|| " --allow-data-loss".to_owned()),
             ];
             let options: String = options.into_iter().flatten().collect();
             (

@@ -53,6 +53,7 @@ fn blocked(version: Version) -> Topology {
         after_ms: Some(5_000),
         promotes: true,
         attaches: false,
+        allows_data_loss: true,
     };
     topology
         .change(FailoverChange::Policy(policy))

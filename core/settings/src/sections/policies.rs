@@ -4,7 +4,7 @@ use kingbus_api::input::{duration, size};
 use kingbus_api::retention::{Limits, LimitsChange};
 use kingbus_base::invalid::InvalidValue;
 use kingbus_log::state::catalog::Catalog;
-use kingbus_log::state::failover_state::Policy;
+use kingbus_log::state::failover_state::{Policy, PolicyError};
 use kingbus_schema::Selection;
 use serde_json::json;
 
@@ -36,12 +36,16 @@ pub(super) fn resolve_failover(edit: &Edit<'_>) -> Result<Resolved, InvalidValue
         after_ms: (after != NEVER).then(|| parse_delay(&after)).transpose()?,
         promotes: edit.get("promote")?.unwrap_or(false),
         attaches: edit.get("attach_old_source")?.unwrap_or(false),
+        allows_data_loss: edit.get("allow_data_loss")?.unwrap_or(false),
     };
     if policy.after_ms.is_none() {
         // As with `kingbus failover disable`, nothing else of the policy remains.
         let steps = vec![Step::SetPolicy(Policy::default())];
         let is_on = |key: &&str| edit.given.get(*key) == Some(&json!(true));
-        if let Some(key) = ["promote", "attach_old_source"].into_iter().find(is_on) {
+        if let Some(key) = ["promote", "attach_old_source", "allow_data_loss"]
+            .into_iter()
+            .find(is_on)
+        {
             return Err(InvalidValue::of(
                 key,
                 "must be false with after = \"never\"",
@@ -50,12 +54,13 @@ pub(super) fn resolve_failover(edit: &Edit<'_>) -> Result<Resolved, InvalidValue
         let resolved = Resolved::new(describe_policy(Policy::default()), steps);
         return Ok(resolved.warn_if(true, DISABLES_FAILOVER));
     }
-    if policy.attaches && !policy.promotes {
-        return Err(InvalidValue::of(
-            "attach_old_source",
-            "requires promote = true",
-        ));
-    }
+    let policy = policy.validated().map_err(|error| {
+        let key = match error {
+            PolicyError::AttachesWithoutPromoting => "attach_old_source",
+            PolicyError::AllowsLossWithoutPromoting | PolicyError::Disabled => "allow_data_loss",
+        };
+        InvalidValue::of(key, "requires promote = true")
+    })?;
     Ok(Resolved::new(
         describe_policy(policy),
         vec![Step::SetPolicy(policy)],
@@ -127,6 +132,7 @@ fn describe_policy(policy: Policy) -> Values {
         "after": after,
         "promote": policy.promotes,
         "attach_old_source": policy.attaches,
+        "allow_data_loss": policy.allows_data_loss,
     }))
 }
 

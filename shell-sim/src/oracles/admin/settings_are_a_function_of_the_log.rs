@@ -170,6 +170,7 @@ impl Commands {
             after_ms: said.after_ms,
             promotes: said.promotes,
             attaches: said.attaches_old_source,
+            allows_data_loss: said.allows_data_loss,
         });
         if source.host.as_ref() == set.outgoing_source().or(set.source.as_ref())
             && (source.state == SourceState::Paused) == (set.paused && set.source.is_some())

@@ -77,6 +77,7 @@ impl Operator {
                 after_ms,
                 promotes: after_ms.is_some(),
                 attaches: after_ms.is_some() && ATTACHES.get(env.settings) > 0,
+                allows_data_loss: after_ms.is_some(),
             })
         };
         let definition = Some(definition(ServerId::FIRST));

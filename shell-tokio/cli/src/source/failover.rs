@@ -7,7 +7,6 @@ use clap::{Args, Subcommand};
 use kingbus_admin_api::cluster::EventsQuery;
 use kingbus_admin_api::endpoints;
 use kingbus_admin_api::source::NewSwitch;
-use kingbus_api::failover::CheckCode;
 use kingbus_api::timeline::{EventKind, TimelineEvent};
 use serde_json::json;
 
@@ -26,7 +25,7 @@ use crate::terminal::output::{detail, done, message};
 pub(crate) enum FailoverCommand {
     /// Show the failover policy, the fence, and the current and last operation
     Show(NodeArgs),
-    /// Enable automatic failover. Options that are omitted are turned off
+    /// Enable automatic failover. Options that are omitted keep their values
     Enable {
         #[command(flatten)]
         node: NodeArgs,
@@ -151,13 +150,6 @@ impl SwitchoverArgs {
         let Ok(status) = client.get(&endpoints::CANDIDATES) else {
             return;
         };
-        for candidate in &status.candidates {
-            let address = format!("{}:{}", candidate.host, candidate.port);
-            let mut warnings = candidate.warnings.iter();
-            if let Some(check) = warnings.find(|check| check.code == CheckCode::RowsDiffer) {
-                note(&format!("warning: {address}: {}", check.text));
-            }
-        }
         if !self.attach_old_source && status.attaches_old_source {
             note(
                 "warning: the old source will not replicate. Unlike automatic failover, a switchover \

@@ -2,7 +2,6 @@
 
 use std::fmt::Write;
 
-use kingbus_admin_api::source::NewFailover;
 use kingbus_api::failover::{CandidateStatus, Check, CheckCode, FailoverStatus};
 use kingbus_api::timeline::TimelineEvent;
 use kingbus_log::state::failover_state::Server;
@@ -70,24 +69,20 @@ fn checks(text: &mut String, title: &str, blockers: &[Check], warnings: &[Check]
     }
 }
 
-pub(crate) fn policy(policy: &NewFailover) -> String {
-    let Some(ms) = policy.after_ms else {
+pub(crate) fn policy(status: &FailoverStatus) -> String {
+    let Some(ms) = status.after_ms else {
         return "off".to_owned();
     };
-    let action = match (policy.promotes, policy.attach_old_source) {
+    let action = match (status.promotes, status.attaches_old_source) {
         (true, true) => "promotes the best candidate, and attaches the old source as a replica",
         (true, false) => "promotes the best candidate",
         (false, _) => "switches to a candidate that was promoted externally",
     };
-    format!("after {} s, {action}", ms as f64 / 1e3)
-}
-
-pub(crate) fn policy_of(status: &FailoverStatus) -> NewFailover {
-    NewFailover {
-        after_ms: status.after_ms,
-        promotes: status.promotes,
-        attach_old_source: status.attaches_old_source,
+    let mut text = format!("after {} s, {action}", ms as f64 / 1e3);
+    if status.allows_data_loss {
+        text += ", even without a fence";
     }
+    text
 }
 
 fn has_blocker(candidate: &CandidateStatus, code: CheckCode) -> bool {
@@ -96,10 +91,7 @@ fn has_blocker(candidate: &CandidateStatus, code: CheckCode) -> bool {
 
 /// Returns the policy, the fences, what is in progress, and the summary of the `last` operation.
 pub(crate) fn summary(status: &FailoverStatus, last: Option<&TimelineEvent>) -> String {
-    let mut lines = vec![format!(
-        "Automatic failover: {}",
-        policy(&policy_of(status))
-    )];
+    let mut lines = vec![format!("Automatic failover: {}", policy(status))];
     if !status.candidates.is_empty() {
         let risk = status.fence_risk.as_deref().unwrap_or_default();
         let line = format!(

@@ -27,11 +27,15 @@ const UNPERSISTED_ROLE: &str = "The policy is saved, but the source may restart 
 pub(crate) struct PromotionArgs {
     /// Promote the best candidate, and keep all other servers read-only. Without this, kingbus only
     /// switches to a candidate that another tool has promoted
-    #[arg(long)]
-    promote: bool,
+    #[arg(long, boolean())]
+    promote: Option<bool>,
     /// Attach the old source as a replica when it returns without errant GTIDs
-    #[arg(long, requires = "promote")]
-    attach_old_source: bool,
+    #[arg(long, boolean())]
+    attach_old_source: Option<bool>,
+    /// Promote even if the source has no fence, which can lose acknowledged commits. Repeat it whenever you
+    /// give --promote
+    #[arg(long, boolean())]
+    allow_data_loss: Option<bool>,
 }
 
 #[derive(Debug, Args)]
@@ -48,6 +52,9 @@ pub(crate) struct PolicyChangeArgs {
     /// Attach the old source as a replica when it returns without errant GTIDs
     #[arg(long, group = "change", boolean())]
     attach_old_source: Option<bool>,
+    /// Promote even if the source has no fence, which can lose acknowledged commits
+    #[arg(long, group = "change", boolean())]
+    allow_data_loss: Option<bool>,
 }
 
 impl PolicyChangeArgs {
@@ -56,19 +63,17 @@ impl PolicyChangeArgs {
             after_ms: self.after.as_deref().map(parse_delay).transpose()?,
             promotes: self.promote,
             attach_old_source: self.attach_old_source,
+            allow_data_loss: self.allow_data_loss,
         };
         let client = self.node.client()?;
         client.call(&endpoints::CHANGE_FAILOVER.body(&update))?;
-        let Ok(status) = client.get(&endpoints::CANDIDATES) else {
-            return message("Changed the failover policy.");
-        };
-        let policy = failover_text::policy_of(&status);
-        let text = format!("Automatic failover: {}", failover_text::policy(&policy));
-        report(&client, &policy, &text)
+        report(&client, |status| {
+            format!("Automatic failover: {}", failover_text::policy(status))
+        })
     }
 }
 
-/// Replaces the whole policy. Disables automatic failover if `after` is `None`.
+/// Enables automatic failover, or disables it if `after` is `None`.
 pub(crate) fn set_policy(
     node: &NodeArgs,
     after: Option<&str>,
@@ -78,41 +83,38 @@ pub(crate) fn set_policy(
         after_ms: after.map(parse_delay).transpose()?,
         promotes: promotion.promote,
         attach_old_source: promotion.attach_old_source,
+        allow_data_loss: promotion.allow_data_loss,
     };
-    let client = node.client()?;
-    if after.is_none() {
-        return store(&client, &policy, "Disabled automatic failover.");
-    }
-    for warning in warnings(&client.get(&endpoints::CANDIDATES)?, &policy) {
-        note(&in_own_stream(&format!("warning: {warning}")));
-    }
-    let text = if policy.promotes {
-        "Enabled automatic failover."
-    } else {
-        "kingbus now switches to a candidate that another tool promotes. To let kingbus promote one itself, \
-         add --promote."
-    };
-    store(&client, &policy, text)
+    store(&node.client()?, &policy)
 }
 
-fn store(client: &Client, policy: &NewFailover, text: &str) -> Result<()> {
+fn store(client: &Client, policy: &NewFailover) -> Result<()> {
     client.call(&endpoints::SET_FAILOVER.body(policy))?;
-    report(client, policy, text)
+    report(client, |status| {
+        let text = match (status.after_ms, status.promotes) {
+            (None, _) => "Disabled automatic failover.",
+            (Some(_), true) => "Enabled automatic failover.",
+            (Some(_), false) => {
+                "kingbus now switches to a candidate that another tool promotes. To let kingbus promote one \
+                 itself, add --promote."
+            }
+        };
+        text.to_owned()
+    })
 }
 
-fn report(client: &Client, policy: &NewFailover, text: &str) -> Result<()> {
-    if policy.promotes
-        && let Some(warning) = fence_warning(client)
-    {
-        return message(&format!("{text}\nwarning: {warning}"));
-    }
-    message(text)?;
+fn report(client: &Client, describe: impl Fn(&FailoverStatus) -> String) -> Result<()> {
     let status = client.get(&endpoints::CANDIDATES).map_err(|error| {
         Incomplete(format!(
             "The policy is saved, but the source's role could not be checked: {error:#}. See `kingbus \
              candidates`."
         ))
     })?;
+    let mut text = describe(&status);
+    for warning in warnings(client, &status) {
+        text += &format!("\nwarning: {}", in_own_stream(&warning));
+    }
+    message(&text)?;
     if is_role_unpersisted(&status) {
         bail!(Incomplete(UNPERSISTED_ROLE.to_owned()));
     }
@@ -122,10 +124,7 @@ fn report(client: &Client, policy: &NewFailover, text: &str) -> Result<()> {
 /// Returns the warnings about a policy that a settings file has just changed.
 pub(crate) fn check_outcome(client: &Client) -> Result<Vec<String>> {
     let status = client.get(&endpoints::CANDIDATES)?;
-    let mut all = warnings(&status, &failover_text::policy_of(&status));
-    if status.promotes {
-        all.extend(fence_warning(client));
-    }
+    let mut all = warnings(client, &status);
     if is_role_unpersisted(&status) {
         all.push(UNPERSISTED_ROLE.to_owned());
     }
@@ -161,33 +160,20 @@ fn parse_delay(text: &str) -> Result<u64> {
     Ok(ms)
 }
 
-/// Names the settings that a new policy turns off, and says if it has no candidate to promote.
-fn warnings(before: &FailoverStatus, policy: &NewFailover) -> Vec<String> {
+/// Says why a policy that promotes would not replace the source, or not safely.
+fn warnings(client: &Client, status: &FailoverStatus) -> Vec<String> {
     let mut warnings = Vec::new();
-    for (flag, was_on, is_on) in [
-        ("--promote", before.promotes, policy.promotes),
-        (
-            "--attach-old-source",
-            before.attaches_old_source,
-            policy.attach_old_source,
-        ),
-    ] {
-        if was_on && !is_on {
-            warnings.push(format!(
-                "this turns off {flag}. To turn it back on, run `kingbus failover set {flag}`"
-            ));
-        }
+    if !status.promotes {
+        return warnings;
     }
-    let mut blockers = before
+    let mut blockers = status
         .candidates
         .iter()
         .flat_map(|candidate| &candidate.blockers);
-    if policy.promotes
-        && before.next.is_none()
-        && blockers.any(|check| check.code != CheckCode::NotChecked)
-    {
+    if status.next.is_none() && blockers.any(|check| check.code != CheckCode::NotChecked) {
         warnings.push("no candidate can be promoted now. See `kingbus candidates`".to_owned());
     }
+    warnings.extend(fence_warning(client));
     warnings
 }
 
@@ -201,17 +187,21 @@ fn fence_warning(client: &Client) -> Option<String> {
     loop {
         let status = client.get(&endpoints::CANDIDATES).ok()?;
         if status.candidates.is_empty() && poll.is_over(NEXT_REPORT) {
-            let text = "there is no candidate yet. Add one, and check the fence with `kingbus candidates`. \
-                        Without a fence, a failover would lose the writes of a source that is cut off.";
+            let text = "there is no candidate yet. Add one, and check the fence with `kingbus candidates`.";
             return Some(text.to_owned());
         }
         if status.failover_fence != Fence::None {
             return None;
         }
         if poll.is_over(NEXT_CHECK) {
-            return status
-                .fence_risk
-                .map(|risk| format!("there is no fence. {risk}"));
+            let risk = status.fence_risk.as_ref()?;
+            if status.allows_data_loss {
+                return Some(format!("there is no fence. {risk}"));
+            }
+            return Some(format!(
+                "there is no fence, so a failover will wait for an operator. {risk} To accept that loss, run \
+                 `kingbus failover set --allow-data-loss`."
+            ));
         }
         poll.pause();
     }
@@ -246,12 +236,7 @@ mod tests {
         let client =
             Client::new(at.clone(), at, Encryption::Never, None, None, None).expect("a client");
 
-        let disabled = NewFailover {
-            after_ms: None,
-            promotes: false,
-            attach_old_source: false,
-        };
-        let error = store(&client, &disabled, "Disabled.").expect_err("the check fails");
+        let error = store(&client, &NewFailover::default()).expect_err("the check fails");
         assert!(error.is::<Incomplete>(), "{error:#}");
     }
 }

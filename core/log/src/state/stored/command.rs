@@ -5,6 +5,7 @@ use kingbus_base::version::{Unreadable, Version};
 use kingbus_protocol::compression::CompressionSettings;
 use kingbus_protocol::encryption::Encryption;
 
+use super::delay::Delay;
 use super::{CAS_VERSION, v1, v2, v3, v4, v5, v6};
 use crate::chunk::BODY_BYTES_MAX;
 use crate::state::base::Base;
@@ -206,12 +207,19 @@ fn registry(by: u64, number: u64, change: Box<RegistryChange>) -> Vec<u8> {
 
 fn change_failover(by: u64, number: u64, change: &FailoverChange) -> Vec<u8> {
     match *change {
-        FailoverChange::Policy(policy) if policy.attaches => {
-            third(v3::Command::SetPolicy { by, number, policy })
-        }
-        FailoverChange::UpdatePolicy(update) => {
-            sixth(v6::Command::UpdatePolicy { by, number, update })
-        }
+        FailoverChange::Policy(policy) if policy.attaches => third(v3::Command::SetPolicy {
+            by,
+            number,
+            policy: policy.into(),
+            attaches: true,
+        }),
+        FailoverChange::UpdatePolicy(update) => sixth(v6::Command::UpdatePolicy {
+            by,
+            number,
+            delay: Delay::new(update.after_ms, update.allows_data_loss),
+            promotes: update.promotes,
+            attaches: update.attaches,
+        }),
         FailoverChange::Add(_)
         | FailoverChange::Remove(_)
         | FailoverChange::Policy(_)

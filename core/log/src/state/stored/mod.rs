@@ -6,6 +6,7 @@
 //! most of them. Numbers, sets, UUIDs and index rows have the same format in all versions.
 
 mod command;
+pub(crate) mod delay;
 pub(crate) mod v1;
 pub(crate) mod v2;
 pub(crate) mod v3;

@@ -12,6 +12,7 @@ use kingbus_protocol::compression::CompressionSettings;
 use kingbus_protocol::encryption::Encryption;
 use serde::{Deserialize, Serialize};
 
+use super::delay::Delay;
 use super::v1;
 use crate::members;
 use crate::state::consumers::{ConsumerChange, Consumers};
@@ -62,7 +63,7 @@ pub struct Candidate {
 
 #[derive(Serialize, Deserialize)]
 pub struct Policy {
-    after_ms: Option<u64>,
+    delay: Delay,
     promotes: bool,
 }
 
@@ -278,7 +279,7 @@ impl From<Candidate> for failover_state::Candidate {
 impl From<failover_state::Policy> for Policy {
     fn from(of: failover_state::Policy) -> Policy {
         Policy {
-            after_ms: of.after_ms,
+            delay: Delay::new(of.after_ms, of.allows_data_loss),
             promotes: of.promotes,
         }
     }
@@ -287,9 +288,10 @@ impl From<failover_state::Policy> for Policy {
 impl From<Policy> for failover_state::Policy {
     fn from(is: Policy) -> failover_state::Policy {
         failover_state::Policy {
-            after_ms: is.after_ms,
+            after_ms: is.delay.after_ms(),
             promotes: is.promotes,
             attaches: false,
+            allows_data_loss: is.delay.allows_data_loss(),
         }
     }
 }

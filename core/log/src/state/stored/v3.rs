@@ -40,7 +40,8 @@ pub enum Command {
     SetPolicy {
         by: u64,
         number: u64,
-        policy: Policy,
+        policy: v2::Policy,
+        attaches: bool,
     },
     SetIntents(Box<Intents>),
     StandDown(Option<StandDown>),
@@ -101,10 +102,18 @@ impl From<Command> for catalog::Command {
                 catalog::Command::Purge { by, number, base }
             }
             Command::SetClusterVersion(version) => catalog::Command::SetClusterVersion(version),
-            Command::SetPolicy { by, number, policy } => catalog::Command::ChangeFailover {
+            Command::SetPolicy {
                 by,
                 number,
-                change: FailoverChange::Policy(policy),
+                policy,
+                attaches,
+            } => catalog::Command::ChangeFailover {
+                by,
+                number,
+                change: FailoverChange::Policy(Policy {
+                    attaches,
+                    ..policy.into()
+                }),
             },
             Command::SetIntents(intents) => catalog::Command::SetIntents(intents),
             Command::StandDown(reason) => catalog::Command::StandDown(reason),

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use kingbus_base::version::Version;
 use serde::{Deserialize, Serialize};
 
+use super::delay::Delay;
 use super::{CAS_VERSION, v2, v5};
 use crate::state::applied::Applied;
 use crate::state::base::Base;
@@ -65,7 +66,9 @@ pub enum Command {
     UpdatePolicy {
         by: u64,
         number: u64,
-        update: PolicyUpdate,
+        delay: Delay,
+        promotes: Option<bool>,
+        attaches: Option<bool>,
     },
     Cdc {
         by: u64,
@@ -206,8 +209,19 @@ impl From<Command> for catalog::Command {
             Command::Safeguard { by, number, change } => {
                 catalog::Command::Safeguard { by, number, change }
             }
-            Command::UpdatePolicy { by, number, update } => {
-                let change = FailoverChange::UpdatePolicy(update);
+            Command::UpdatePolicy {
+                by,
+                number,
+                delay,
+                promotes,
+                attaches,
+            } => {
+                let change = FailoverChange::UpdatePolicy(PolicyUpdate {
+                    after_ms: delay.after_ms(),
+                    promotes,
+                    attaches,
+                    allows_data_loss: delay.allows_data_loss(),
+                });
                 catalog::Command::ChangeFailover { by, number, change }
             }
             Command::Cdc { by, number, change } => catalog::Command::Cdc { by, number, change },

@@ -17,7 +17,7 @@ use kingbus_api::states::SourceState;
 use kingbus_api::status::{SourceStatus, Status};
 use kingbus_base::invalid::InvalidValue;
 use kingbus_failover::{Request, Switchover};
-use kingbus_log::state::failover_state::{Candidate, FailoverChange, Policy, PolicyUpdate, Server};
+use kingbus_log::state::failover_state::{Candidate, FailoverChange, NamedPolicy, Server};
 use kingbus_log::state::safeguards::ComparisonResult;
 use kingbus_log::state::verification::CaKey;
 use kingbus_platform::config::new_source::NewSource;
@@ -82,6 +82,7 @@ pub(crate) async fn candidates(port: Port) -> Result<Json<FailoverStatus>, Respo
         after_ms: policy.after_ms,
         promotes: policy.promotes,
         attaches_old_source: policy.attaches,
+        allows_data_loss: policy.allows_data_loss,
         ..reported
     }))
 }
@@ -148,26 +149,21 @@ pub(crate) async fn failover(
     port: Port,
     body: JsonBody<NewFailover>,
 ) -> Result<Json<Done>, Response> {
-    let NewFailover {
-        after_ms,
-        promotes,
-        attach_old_source: attaches,
-    } = body.parse().map_err(bad_request)?;
-    if after_ms.is_some_and(|ms| ms < AFTER_MS_MIN) {
+    let body = body.parse().map_err(bad_request)?;
+    if body.after_ms.is_some_and(|ms| ms < AFTER_MS_MIN) {
         return Err(error(StatusCode::BAD_REQUEST, DELAY_TOO_SHORT));
     }
-    if attaches && !promotes {
-        return Err(error(
-            StatusCode::BAD_REQUEST,
-            "attach_old_source requires promotes.",
-        ));
-    }
-    info!("request to change the failover policy");
-    let policy = Policy {
-        after_ms,
-        promotes,
-        attaches,
+    let named = NamedPolicy {
+        after_ms: body.after_ms,
+        promotes: body.promotes,
+        attaches: body.attach_old_source,
+        allows_data_loss: body.allow_data_loss,
     };
+    let stored = port.catalog().await?.failover_state.policy;
+    let policy = stored
+        .enabled(named)
+        .map_err(|cause| error(StatusCode::BAD_REQUEST, &cause.to_string()))?;
+    info!("request to change the failover policy");
     let done = change(&port, FailoverChange::Policy(policy)).await?;
     port.await_persisted_role().await;
     Ok(done)
@@ -181,14 +177,19 @@ pub(crate) async fn update_policy(
     if body.after_ms.is_some_and(|ms| ms < AFTER_MS_MIN) {
         return Err(error(StatusCode::BAD_REQUEST, DELAY_TOO_SHORT));
     }
-    let update = PolicyUpdate {
+    let named = NamedPolicy {
         after_ms: body.after_ms,
         promotes: body.promotes,
         attaches: body.attach_old_source,
+        allows_data_loss: body.allow_data_loss,
     };
-    if update == PolicyUpdate::default() {
+    if named == NamedPolicy::default() {
         return Err(error(StatusCode::BAD_REQUEST, "Nothing to change."));
     }
+    let stored = port.catalog().await?.failover_state.policy;
+    let update = stored
+        .plan_update(named)
+        .map_err(|cause| node_refusal(Refusal::rejected(cause.to_string())))?;
     info!("request to change the failover policy");
     let done = change(&port, FailoverChange::UpdatePolicy(update)).await?;
     let policy = port.catalog().await?.failover_state.policy;
