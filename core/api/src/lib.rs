@@ -33,3 +33,4 @@ pub mod stream_position;
 pub mod streams;
 mod string_enum;
 pub mod timeline;
+pub mod upgrade_changes;

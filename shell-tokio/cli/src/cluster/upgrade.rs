@@ -7,8 +7,11 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
 use kingbus_admin_api::endpoints;
+use kingbus_admin_api::source::leaders_source;
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::status::Status;
+use kingbus_api::streams::{DEFAULT, with_stream_option};
+use kingbus_api::upgrade_changes;
 use kingbus_base::version::Version;
 use kingbus_platform::config::Config;
 use serde_json::json;
@@ -134,8 +137,12 @@ impl CheckArgs {
         }
         let fleet = Fleet::open(&node.cluster)?;
         let status = &fleet.status().status;
-        let text = verdict(status)?;
+        let mut text = verdict(status)?;
         check_streams(&fleet)?;
+        let changes = changes(&fleet);
+        if !changes.is_empty() {
+            text += &format!("What changes:\n  {}\n", changes.join("\n  "));
+        }
         if let Some(problem) = obstacle(&fleet)? {
             bail!("do not upgrade yet: {problem}\n{text}");
         }
@@ -143,9 +150,30 @@ impl CheckArgs {
             "cluster_version": status.cluster_version,
             "supported_version": Version::LAST.0,
             "order": upgrade_order(status),
+            "changes": changes,
         });
         done(&text, fields)
     }
+}
+
+/// Lists the behavior that changes with a pending upgrade, starting with what needs an operator.
+fn changes(fleet: &Fleet<'_>) -> Vec<String> {
+    let mut changes = Vec::new();
+    if fleet.status().status.cluster_version >= Version::LAST.0 {
+        return changes;
+    }
+    for (name, one) in fleet.ask(|client| client.get(&endpoints::STATUS)).received {
+        let failover = leaders_source(&one.status).failover_state.iter();
+        for text in failover.flat_map(upgrade_changes::of_failover) {
+            changes.push(if name == DEFAULT {
+                text
+            } else {
+                format!("Stream '{name}': {}", with_stream_option(&text, &name))
+            });
+        }
+    }
+    changes.extend(upgrade_changes::GENERAL.iter().map(ToString::to_string));
+    changes
 }
 
 /// Returns why the cluster cannot spare the node now.

@@ -1,0 +1,45 @@
+//! Lists what a cluster that runs 1.2 will do differently with this release, for `kingbus upgrade check`.
+
+use crate::failover::{CheckCode, FailoverStatus};
+
+/// The changes that concern every cluster.
+pub const GENERAL: &[&str] = &[
+    "Retention keeps unarchived binlog until disk space runs out, and a disconnected replica's within the \
+     grace limits.",
+    "An alert is raised if the newest backup is eight days old, unless archive.backup_interval is set.",
+    "`failover enable` keeps the options that you omit, and `source set` keeps --semi-sync=false.",
+    "Once the upgrade is finalized, a new source that has a semi-sync replica needs an explicit --semi-sync.",
+];
+
+/// Returns the changes that concern a stream with this failover status.
+pub fn of_failover(status: &FailoverStatus) -> Vec<String> {
+    let mut changes = Vec::new();
+    if status.awaits_fence() {
+        changes.push(
+            "Automatic failover has no fence, so it will wait for an operator. Add a fence, or run `kingbus \
+             failover set --allow-data-loss` against the first upgraded node."
+                .to_owned(),
+        );
+    }
+    for candidate in status.candidates.iter().filter(|one| !one.is_source) {
+        let mut checks = candidate.blockers.iter().chain(&candidate.warnings);
+        if checks.any(|check| check.code == CheckCode::RowsDiffer) {
+            changes.push(format!(
+                "{}:{} differs from the source, so it will not be promoted, read from or backed up.",
+                candidate.host, candidate.port
+            ));
+        }
+    }
+    changes
+}
+
+#[test]
+fn failover_without_a_fence_is_listed_until_it_has_consent() {
+    let mut status = FailoverStatus {
+        promotes: true,
+        ..FailoverStatus::default()
+    };
+    assert!(of_failover(&status)[0].contains("--allow-data-loss"));
+    status.allows_data_loss = true;
+    assert!(of_failover(&status).is_empty());
+}
