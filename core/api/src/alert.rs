@@ -214,6 +214,10 @@ kinds! {
     ServerUnverified: Cluster,
     /// A node has no admin token, or stores binlog without the encryption that it needs.
     InsecureConfig: Node,
+    /// Binlog was purged before it was archived, and no operator has acknowledged that.
+    ArchiveGap: Cluster,
+    /// Binlog fills 80% of the space that a node has for it, and no retention limit bounds its size.
+    DiskFilling: Node,
 }
 
 impl Kind {

@@ -130,7 +130,8 @@ impl Kind {
             Kind::ReplicaDisconnected => (
                 "replica-disconnected",
                 Warning,
-                "The replica receives no new transactions, and the binlog that it needs may be purged.",
+                "The replica receives no new transactions. The binlog that it needs is kept only within the \
+                 grace limits.",
                 "Check `SHOW REPLICA STATUS` on the replica. If it was removed on purpose, run `kingbus \
                  replicas forget SERVER_ID`.",
             ),
@@ -540,8 +541,22 @@ impl Kind {
                 "not-archived",
                 Warning,
                 "Unarchived binlog is not purged, so disk usage grows. Without `archive.required`, it is \
-                 purged anyway at the grace limits, which leaves a gap in the archive.",
+                 purged once disk space runs out, which leaves a gap in the archive.",
                 "Fix the reported error. The upload is retried within a minute.",
+            ),
+            Kind::ArchiveGap => (
+                "archive-gap",
+                Warning,
+                "A backup from before the gap cannot be rolled forward past it, and a replica that needs \
+                 that binlog has to be rebuilt.",
+                "Make sure that archiving works again, take a new backup, and run `kingbus archive \
+                 acknowledge-gap`.",
+            ),
+            Kind::DiskFilling => (
+                "disk-filling",
+                Warning,
+                "When the disks are full, ingest stops and semi-sync commits on the source block.",
+                "Run `kingbus retention set --free 10%`, or add disk space.",
             ),
         }
     }

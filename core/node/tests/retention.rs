@@ -16,6 +16,7 @@ use kingbus_log::state::index::{BinlogFile, Checkpoint};
 use kingbus_log::state::schemas::{NO_HISTORY, NewSchemas};
 use kingbus_log::state::streams::Placement;
 use kingbus_mysql::FIXED_CLOCK_S;
+use kingbus_node::config::NodeOptions;
 use kingbus_node::io::{AdminEffect, AdminInput, DiskEffect, DiskInput, Effect, Input};
 use kingbus_node::{Config, Node};
 
@@ -314,6 +315,68 @@ fn consumer_holds_an_old_file_for_so_long_and_is_named_meanwhile() {
             .error
             .is_some_and(|text| text.contains("search"));
         assert_eq!((status.first, named), (first, is_named), "after {age_s} s");
+    }
+}
+
+#[test]
+fn unarchived_binlog_is_kept_while_there_is_space_and_its_gap_until_it_is_acknowledged() {
+    let by_age = Limits {
+        seconds: Some(3_600),
+        held_seconds: 1,
+        ..Limits::default()
+    };
+    let by_size = Limits {
+        bytes: Some(0),
+        held_bytes: 0,
+        ..Limits::default()
+    };
+    let has_gap = |status: &Status| status.alerts.iter().any(|one| one.name == "archive-gap");
+    for limits in [by_age, by_size] {
+        let mut alone = Alone::new(limits);
+        alone.pieces = 1;
+        let options = NodeOptions {
+            has_archive: true,
+            ..NodeOptions::default()
+        };
+        alone.told(Input::Admin(AdminInput::Configured { limits, options }));
+        for _ in 0..3 {
+            alone.told(long_entry());
+        }
+        let status = alone.status_after(BEGUN + 9_000);
+        assert_eq!((status.first, has_gap(&status)), (1, false));
+
+        alone.told(Input::Disk(DiskInput::Free(7 << 20)));
+        let status = alone.status_after(BEGUN + 9_100);
+        assert_eq!((status.first, has_gap(&status)), (file().first.0, true));
+        alone.told(Input::Disk(DiskInput::Free(1 << 40)));
+        assert!(has_gap(&alone.status_after(BEGUN + 9_200)));
+        alone.told(Input::Admin(AdminInput::AcknowledgeArchiveGap { token: 4 }));
+        assert!(!has_gap(&alone.status_after(BEGUN + 9_300)));
+    }
+}
+
+#[test]
+fn disk_that_no_limit_protects_raises_an_alert_before_ingest_stalls() {
+    let keeping_free = Limits {
+        free_bytes: Some(1),
+        ..Limits::default()
+    };
+    for (limits, free_mib, expected) in [
+        (Limits::default(), 6, false),
+        (Limits::default(), 4, true),
+        (keeping_free, 4, false),
+    ] {
+        let mut alone = Alone::new(limits);
+        for _ in 0..26 {
+            alone.told(long_entry());
+        }
+        alone.told(Input::Disk(DiskInput::Free(free_mib << 20)));
+        let alerts = alone.status_after(BEGUN).alerts;
+        assert_eq!(
+            alerts.iter().any(|one| one.name == "disk-filling"),
+            expected,
+            "{alerts:?}"
+        );
     }
 }
 

@@ -52,8 +52,8 @@ storage:
   size: 100Gi
   # The default is the cluster's default class.
   className: ""
-  # The share of a volume that a stream's binlog may fill, unless config has retain_for or retain_bytes. 0 keeps
-  # everything.
+  # The share of a volume that a stream's binlog may fill, unless config has retain_for or retain_bytes. In either
+  # case, 4 GiB or a fifth of a small volume is kept free. 0 sets no limit.
   retainPercent: 60
 
 resources:

@@ -113,6 +113,7 @@ pub const SKIP_HOOK: Endpoint<(), (), (), Done> = at("POST /v1/source/skip-hook"
 pub const BINLOGS: Endpoint<(), (), (), Vec<Binlog>> = at("GET /v1/binlogs");
 pub const BINLOG_FILE: Endpoint<Id, (), (), Raw> = at("GET /v1/binlogs/{name}");
 pub const ARCHIVE: Endpoint<(), (), (), ArchiveStatus> = at("GET /v1/archive");
+pub const ACKNOWLEDGE_GAP: Endpoint<(), (), (), Done> = at("POST /v1/archive/acknowledge-gap");
 pub const ARCHIVED_FILES: Endpoint<(), (), (), Vec<ArchivedFile>> = at("GET /v1/archive/files");
 pub const ARCHIVED_FILE: Endpoint<Id, (), (), Raw> = at("GET /v1/archive/files/{name}");
 pub const TRANSACTION: Endpoint<(), Wanted, (), Place> = at("GET /v1/transaction");

@@ -310,6 +310,11 @@ fn v1_routes() -> Vec<Route> {
             "Returns the archive's status and backlog",
         ),
         declared(
+            endpoints::ACKNOWLEDGE_GAP,
+            retention::acknowledge_gap,
+            "Acknowledges that unarchived binlog was purged, which clears its alert",
+        ),
+        declared(
             endpoints::ARCHIVED_FILES,
             files::archived,
             "Lists the archived binlog files",

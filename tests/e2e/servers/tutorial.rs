@@ -63,7 +63,7 @@ fn follow(version: Version, flags: &[&str]) {
     load.wait_progress();
 
     let setup = commands("## 1.", "## 5.");
-    assert!(setup.len() <= 12, "{setup:?}");
+    assert!(setup.len() <= 13, "{setup:?}");
     setup.iter().for_each(|line| site.execute(line));
     if !version.is_mariadb() {
         let listed = site.servers[1]
@@ -122,6 +122,11 @@ impl Site {
                 let (name, value) = password.split_once('=').expect("an assignment");
                 self.operator.export(name, value);
             }
+            ["kingbus", "doctor"] => wait::until("doctor passes", || {
+                let outcome = self.operator.run("doctor");
+                eprintln!("$ {line}\n{}", outcome.output);
+                (outcome.code == Some(0)).then_some(())
+            }),
             ["kingbus", ..] => self.run_kingbus(line),
             ["ssh", _, "'install", ..] => {}
             [.., "enable", "--now", "kingbus"] => self.start_node(),

@@ -2,7 +2,7 @@
 //! missed it catches up.
 
 use std::process::{Command, Stdio};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use std::{fs, thread};
 
 use kingbus_harness::check::{follow, move_to, replica_status, wait_row, wait_same_executed};
@@ -127,6 +127,37 @@ fn a_replica_gets_the_purged_gtids_error_and_a_lagging_node_catches_up() {
         });
     }
     wait_same_executed(&stage.source, &fresh);
+}
+
+#[test]
+fn slow_stopped_replica_pins_its_binlog_until_it_is_forgotten() {
+    let stage = Topology::start("stopped-replica", 1, Versions::all(V8_0), &[]);
+    let node = &stage.cluster.nodes[0];
+    let count = |key: &str| {
+        node.status()
+            .and_then(|status| Some(status[key].as_array()?.len()))
+    };
+    wait::until("it is connected", || {
+        (count("replicas") == Some(1)).then_some(())
+    });
+    wait::throughout(
+        "it becomes a known replica",
+        Duration::from_secs(13),
+        || count("replicas") == Some(1),
+    );
+    stage.replica.run_translated(&["STOP REPLICA"]);
+    stage.source.run(&[
+        "CREATE DATABASE missed_",
+        "FLUSH BINARY LOGS",
+        "CREATE DATABASE later_",
+    ]);
+    stage.cluster.wait_executed(&stage.source.executed());
+    wait::until("it is missed", || {
+        (count("disconnected_replicas") == Some(1)).then_some(())
+    });
+    let newest = stage.source.newest_binlog();
+    node.refuses(&["purge", "--before", &newest], "kingbus replicas forget");
+    stage.cluster.purge(&newest);
 }
 
 /// A stalled reader pins the binlog that it has not received, for a grace period.

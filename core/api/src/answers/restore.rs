@@ -9,6 +9,7 @@ const ALERTS: &[Kind] = &[
     Kind::DataLost,
     Kind::RecoveryGap,
     Kind::ArchiveCorrupt,
+    Kind::ArchiveGap,
     Kind::NotArchived,
     Kind::DrillFailed,
     Kind::BackupOverdue,

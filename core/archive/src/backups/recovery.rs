@@ -47,10 +47,14 @@ pub struct Window {
     pub to_s: u64,
 }
 
+/// It allows for a weekly backup that runs late.
+const BACKUP_INTERVAL_S_DEFAULT: u64 = 8 * 86_400;
+
 /// The configured times, in seconds.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct BackupPolicy {
     pub keep_s: Option<u64>,
+    /// `None` stands for eight days once there is a backup, and `u64::MAX` for never.
     pub backup_interval_s: Option<u64>,
     pub drill_interval_s: Option<u64>,
 }
@@ -229,9 +233,14 @@ impl<'a> Recovery<'a> {
                 Some(_) => None,
             }
         };
+        let backup_interval_s = match policy.backup_interval_s {
+            None => self.last_backup_s().map(|_| BACKUP_INTERVAL_S_DEFAULT),
+            Some(u64::MAX) => None,
+            configured => configured,
+        };
         let backup = overdue(
             self.last_backup_s(),
-            policy.backup_interval_s,
+            backup_interval_s,
             "usable backup",
             "backup_interval",
         );

@@ -282,6 +282,24 @@ fn window_starts_at_the_oldest_backup_after_the_last_gap() {
 }
 
 #[test]
+fn backups_that_stop_are_noticed_without_configuration() {
+    let is_overdue = |storage: &Storage, backup_interval_s, days: u64| {
+        let policy = BackupPolicy {
+            backup_interval_s,
+            ..BackupPolicy::default()
+        };
+        let alerts = Recovery::new(&storage.contents(), None).alerts(policy, days * 86_400);
+        alerts.iter().any(|(kind, _)| *kind == Kind::BackupOverdue)
+    };
+    let mut storage = storage();
+    assert!(!is_overdue(&storage, None, 9));
+    add(&mut storage, backup(6));
+    assert!(!is_overdue(&storage, None, 8));
+    assert!(is_overdue(&storage, None, 9));
+    assert!(!is_overdue(&storage, Some(u64::MAX), 9));
+}
+
+#[test]
 fn backups_and_drills_become_overdue() {
     let policy = BackupPolicy {
         keep_s: None,

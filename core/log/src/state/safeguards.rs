@@ -41,6 +41,8 @@ pub struct Safeguards {
     pub server_cas: BTreeMap<Server, ServerCa>,
     /// How each server verifies the nodes. It outlasts the channel, which a promotion removes.
     pub channel_cas: BTreeMap<Server, ChannelCa>,
+    /// The binlog file before which unarchived binlog was last purged, until an operator acknowledges that.
+    pub archive_gap: Option<String>,
 }
 
 pub const DIFFERING_TABLES_MAX: usize = 16;
@@ -86,6 +88,7 @@ pub enum SafeguardChange {
     RecordCa(Server, CaKey),
     AcceptCa(Server, CaKey),
     ChannelCa(Server, Option<ChannelCa>),
+    ArchiveGap(Option<String>),
 }
 
 impl Safeguards {
@@ -246,6 +249,7 @@ impl Catalog {
             SafeguardChange::RecordCa(server, key) => self.record_ca(server, *key),
             SafeguardChange::AcceptCa(server, key) => self.accept_ca(server, *key),
             SafeguardChange::ChannelCa(server, ca) => self.set_channel_ca(server, ca.clone()),
+            SafeguardChange::ArchiveGap(file) => safeguards.archive_gap.clone_from(file),
             SafeguardChange::ConfirmSource => safeguards.is_source_unconfirmed = false,
             SafeguardChange::RoleUnpersisted(is_unpersisted) => {
                 safeguards.is_role_unpersisted = *is_unpersisted

@@ -205,7 +205,9 @@ impl FailoverHandler<'_> {
             Change::Command(command) if let Command::Safeguard { change, .. } = &**command => {
                 !matches!(
                     change,
-                    SafeguardChange::ExpectVoters(_) | SafeguardChange::ExpectSemiSync
+                    SafeguardChange::ExpectVoters(_)
+                        | SafeguardChange::ExpectSemiSync
+                        | SafeguardChange::ArchiveGap(_)
                 )
             }
             Change::Command(command) => matches!(

@@ -147,6 +147,11 @@ impl Health {
             is_complete: true,
             has_leader,
             source_uuid: identity.map(|source| source.server_uuid.to_string()),
+            current_file: node
+                .applied
+                .file
+                .as_ref()
+                .map(|file| (&*file.name, file.first)),
         };
         for (id, clients) in std::iter::once((node.config.id, own)).chain(others) {
             census.is_complete &= clients.len() < REPLICAS_REPORTED_MAX;

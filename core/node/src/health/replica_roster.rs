@@ -1,4 +1,5 @@
-//! Remembers which replicas use the cluster, so that one that disconnects is noticed.
+//! Remembers which replicas use the cluster, so that one that disconnects is noticed, and finds
+//! its binlog when it returns.
 //!
 //! Every node maintains a roster from the health reports. The leader's is authoritative: it raises
 //! the alert, and sends its disconnected replicas to the other nodes, so that they survive a change
@@ -8,6 +9,7 @@ use std::collections::BTreeMap;
 
 use kingbus_api::report::ReplicaReport;
 use kingbus_api::status::DisconnectedReplica;
+use kingbus_base::types::Index;
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of replicas in the roster.
@@ -45,6 +47,9 @@ pub(crate) struct RosterEntry {
     /// Each node has this from the health reports.
     #[serde(skip)]
     name: Option<String>,
+    /// The start of the newest binlog file that this node has seen it read, or zero.
+    #[serde(skip)]
+    needs: Index,
     node: u64,
     connected_s: u64,
     /// Zero while it is connected.
@@ -62,6 +67,8 @@ pub(crate) struct Census<'a> {
     pub(crate) has_leader: bool,
     /// The source's server UUID. A replica that was promoted is not expected back.
     pub(crate) source_uuid: Option<String>,
+    /// The name and the first entry of the binlog file that is being written.
+    pub(crate) current_file: Option<(&'a str, Index)>,
 }
 
 impl ReplicaRoster {
@@ -76,11 +83,17 @@ impl ReplicaRoster {
             let server_id = client.server_id;
             if self.entries.len() < ROSTER_MAX && !self.entries.contains_key(&server_id) {
                 let known = before.remove(&server_id);
+                let sent = client.sent.as_ref().map(|sent| sent.file.as_str());
+                let needs = match census.current_file {
+                    Some((name, first)) if sent == Some(name) => first,
+                    Some(_) | None => known.as_ref().map_or(Index(0), |known| known.needs),
+                };
                 let entry = RosterEntry {
                     server_id,
                     uuid,
                     client: client.client.clone(),
                     name: client.name.clone(),
+                    needs,
                     node: *node,
                     connected_s: known.map_or(0, |known| known.connected_s.saturating_add(1)),
                     disconnected_s: 0,
@@ -113,6 +126,7 @@ impl ReplicaRoster {
         for entry in &mut announced {
             let known = self.entries.get(&entry.server_id);
             entry.name = known.and_then(|known| known.name.clone());
+            entry.needs = known.map_or(Index(0), |known| known.needs);
         }
         self.entries
             .retain(|_, entry| entry.disconnected_s <= LEADER_DELAY_S);
@@ -135,6 +149,18 @@ impl ReplicaRoster {
             disconnected_s: entry.disconnected_s,
         });
         status.collect()
+    }
+
+    /// Returns the first entry that each disconnected replica may need, and a description of that pin.
+    pub(crate) fn pins(&self) -> impl Iterator<Item = (Index, String)> {
+        self.absent().map(|entry| {
+            let text = format!(
+                "the disconnected replica {} may still need it; if it is gone for good, run `kingbus replicas \
+                 forget {}`",
+                entry.client, entry.server_id
+            );
+            (entry.needs, text)
+        })
     }
 
     /// Returns the text of the alert, if any replica has been disconnected for too long.
@@ -177,6 +203,7 @@ impl ReplicaRoster {
 #[cfg(test)]
 mod tests {
     use kingbus_api::states::ReplicaState;
+    use kingbus_base::types::Coordinate;
 
     use super::*;
 
@@ -200,6 +227,7 @@ mod tests {
             is_complete: true,
             has_leader: true,
             source_uuid: None,
+            current_file: None,
         }
     }
 
@@ -225,6 +253,31 @@ mod tests {
         pass(&mut roster, 1, &census(&[]));
         assert_eq!(roster.count(), 0);
         assert!(roster.announcement().is_none());
+    }
+
+    #[test]
+    fn disconnected_replica_pins_the_file_that_it_was_reading() {
+        let reading = [ReplicaReport {
+            sent: Some(Coordinate {
+                file: "b.2".to_owned(),
+                position: 4,
+            }),
+            ..replica(1)
+        }];
+        let mut roster = knowing(&reading);
+        for file in [("b.2", Index(20)), ("b.3", Index(30))] {
+            roster.update(&Census {
+                current_file: Some(file),
+                ..census(&reading)
+            });
+        }
+        let pins = |roster: &ReplicaRoster| Vec::from_iter(roster.pins().map(|(needs, _)| needs));
+        assert_eq!(pins(&roster), []);
+        pass(&mut roster, 1, &census(&[]));
+        roster.adopt(roster.announcement().expect("news"));
+        assert_eq!(pins(&roster), [Index(20)]);
+        roster.forget(1);
+        assert_eq!(pins(&roster), []);
     }
 
     #[test]

@@ -90,6 +90,7 @@ fn own_settings(node: &NodeState) -> Option<Settings> {
     if catalog.limits.is_none() || !catalog.registry.streams.is_empty() {
         all.push(("retain_bytes", node.config.limits.bytes));
         all.push(("retain_for", node.config.limits.seconds));
+        all.push(("retain_free_bytes", node.config.limits.free_bytes));
     }
     Some(
         all.into_iter()

@@ -193,6 +193,8 @@ pub enum AdminInput {
     FinalizeUpgrade { token: u64, is_dry_run: bool },
     /// In a named stream, adopt the version of the default stream. There is no response.
     AdoptVersion(Version),
+    /// Clear the alert about a gap in the archive.
+    AcknowledgeArchiveGap { token: u64 },
 }
 
 /// A response to an admin request, identified by the request's `token`, or a request to the shell.

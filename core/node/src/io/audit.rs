@@ -126,6 +126,10 @@ impl Action {
             AdminInput::ChangeCdc { change, .. } => cdc_change(change)?,
             AdminInput::ChangeRegistry { change, .. } => registry_change(change)?,
             AdminInput::Rejoin { .. } => (START, "a rejoin under a new node ID".to_owned()),
+            AdminInput::AcknowledgeArchiveGap { .. } => (
+                ("acknowledge", "Acknowledged"),
+                "the gap in the archive".to_owned(),
+            ),
             AdminInput::ForgetReplica { server_id, .. } => {
                 let replica = format!("the replica with server ID {server_id}");
                 (("forget", "Forgot"), replica)

@@ -86,6 +86,9 @@ impl Node {
                 .maintenance
                 .receive_repair_copies(None, first, repair_copies),
             AdminInput::Rejoin { token } => self.membership_handler().request_rejoin(token),
+            AdminInput::AcknowledgeArchiveGap { token } => {
+                self.retention_handler().acknowledge_archive_gap(token)
+            }
             AdminInput::ForgetReplica { token, server_id } => {
                 self.execute_or_forward(token, LeaderRequest::ForgetReplica(server_id))
             }

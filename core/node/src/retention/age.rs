@@ -191,8 +191,10 @@ impl RetentionHandler<'_> {
                     .safe_unix_s()
                     .map_or(0, |now| now.saturating_sub(begun));
                 let least = limits.seconds.unwrap_or(u64::MAX);
+                let has_grace = age < least.saturating_add(limits.held_seconds)
+                    || self.is_unarchived_before(file.first);
                 let is_pinned = file.first > self.first_pinned()
-                    && age < least.saturating_add(limits.held_seconds)
+                    && has_grace
                     && !self.is_space_needed(&ages.files, middle, self.pressure_bytes());
                 ages.pinned |= age >= least && is_pinned;
                 age >= least && !is_pinned

@@ -1,7 +1,7 @@
 //! Decides on the leader what to purge: what an operator requests, or what exceeds the retention
-//! limits. Entries that a live node is missing or a connected replica is still reading are kept
-//! until the grace or the space runs out. After that, the node catches up from a snapshot, and the
-//! replica gets an error that names what is missing.
+//! limits. Entries that a live node is missing or a known replica still needs are kept until the
+//! grace or the space runs out. After that, the node catches up from a snapshot, and the replica
+//! gets an error that names what is missing. Unarchived entries are kept until the space runs out.
 //!
 //! ```text
 //! list the files ── read their start times ── verify the archive ── read the state at the cut ── propose
@@ -9,6 +9,7 @@
 
 mod age;
 mod archive_check;
+pub(crate) mod archive_gap;
 mod pins;
 mod pressure;
 pub(crate) mod purge;
@@ -444,6 +445,7 @@ impl RetentionHandler<'_> {
                 (self.node.config.id.0, self.requests.next_number(self.node))
             }
         };
+        let gap = self.archive_gap(&base);
         let command = Command::Purge { by, number, base };
         if command.encode().len() > CHUNK_BYTES_MAX {
             return self.fail(
@@ -453,7 +455,9 @@ impl RetentionHandler<'_> {
                  Raft entry",
             );
         }
-        if !self.consensus.propose_command(self.node, &command) {
+        // The gap comes first, so that the purge cannot be committed without it.
+        let mut commands = gap.iter().chain([&command]);
+        if !commands.all(|command| self.consensus.propose_command(self.node, command)) {
             return self.fail(
                 request,
                 ErrorCode::NoLeader,

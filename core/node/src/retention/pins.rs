@@ -11,6 +11,8 @@ use crate::config::CONTACT_LOST_MS;
 /// Maximum number of holders that a refusal names.
 const HOLDERS_NAMED_MAX: usize = 4;
 
+const NOT_ARCHIVED: &str = "it is not archived yet; see `kingbus status`";
+
 impl RetentionHandler<'_> {
     /// Describes who needs entries before `first`, starting with the one that lags most.
     pub(super) fn holders_before(&self, first: Index) -> String {
@@ -42,6 +44,12 @@ impl RetentionHandler<'_> {
     pub(super) fn unarchived(&self) -> Option<Index> {
         let first = self.archived_before();
         self.node.config.options.requires_archive.then_some(first)
+    }
+
+    /// Whether a purge up to `first` would delete binlog that the archive does not have. The grace limits
+    /// never allow that, only a shortage of space does.
+    pub(super) fn is_unarchived_before(&self, first: Index) -> bool {
+        self.node.config.options.has_archive && self.archived_before() < first
     }
 
     /// Records whether binlog beyond a limit is pinned, and by whom.
@@ -80,7 +88,7 @@ impl RetentionHandler<'_> {
         let consumers = self.node.applied.catalog.consumers.iter();
         let consumers = consumers.map(|consumer| {
             let text = match consumer.name == ARCHIVE {
-                true => "it is not archived yet; see `kingbus status`".to_owned(),
+                true => NOT_ARCHIVED.to_owned(),
                 false => format!(
                     "consumer {} is still at SCN {}",
                     consumer.name, consumer.scn
@@ -119,9 +127,17 @@ impl RetentionHandler<'_> {
             )
         });
         let readers = replicas.into_iter().chain(consumers).chain(schemas);
-        let archive = self
-            .unarchived()
-            .map(|first| (first, Some("it is not archived yet".to_owned())));
-        readers.chain(archive).chain(others.flatten())
+        let options = &self.node.config.options;
+        let archive = (options.has_archive || options.requires_archive)
+            .then(|| (self.archived_before(), Some(NOT_ARCHIVED.to_owned())));
+        let disconnected = self
+            .health
+            .roster
+            .pins()
+            .map(|(needs, text)| (needs, Some(text)));
+        readers
+            .chain(archive)
+            .chain(disconnected)
+            .chain(others.flatten())
     }
 }

@@ -47,7 +47,10 @@ impl RetentionHandler<'_> {
                 let kept = self.node.applied.log_bytes - file.log_bytes;
                 let least = limits.bytes.unwrap_or(u64::MAX);
                 let most = least.saturating_add(limits.held_bytes);
-                (kept >= least, kept >= most)
+                (
+                    kept >= least,
+                    kept >= most && !self.is_unarchived_before(file.first),
+                )
             }
             Limit::FreeBytes => {
                 let short = limits

@@ -54,6 +54,19 @@ impl NodeState {
         self.disk.nearly_full.contains(&self.config.id)
     }
 
+    /// Whether the binlog takes over four fifths of the space that it could, and no limit will stop it.
+    pub(crate) fn is_filling_unchecked(&self) -> bool {
+        let limits = self.limits();
+        let retained = self.retained_bytes();
+        self.disk.free_bytes.is_some_and(|free| {
+            let is_bounded = limits.free_bytes.is_some()
+                || limits
+                    .bytes
+                    .is_some_and(|bytes| bytes < retained.saturating_add(free));
+            !is_bounded && retained / 4 > free
+        })
+    }
+
     /// Whether this node rejects entries because its disk is almost exhausted and the others can
     /// commit without it. The leader also purges entries that this node is missing; the resulting
     /// snapshot takes one segment and frees all the others.

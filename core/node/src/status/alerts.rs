@@ -10,6 +10,7 @@ use kingbus_base::version::Version;
 use super::Reporter;
 use crate::members::cluster_version::{older_members, overdue_upgrade};
 use crate::members::expected;
+use crate::retention::archive_gap;
 
 /// Maximum number of alerts about replicas.
 const REPLICA_ALERTS_MAX: usize = 8;
@@ -35,6 +36,11 @@ impl Reporter<'_> {
                 Kind::DiskNearlyFull,
                 format!("Node {id}: {}", self.node.nearly_full_text()),
             );
+        } else if self.node.is_filling_unchecked() {
+            let text = format!(
+                "Binlog fills over 80% of the space on node {id}, and no limit bounds its size"
+            );
+            add(Kind::DiskFilling, text);
         }
         for (kind, is_lost) in [(Kind::DataCorrupt, false), (Kind::DataLost, true)] {
             if let Some(text) = self.corruption(is_lost).filter(|_| corrupt.is_none()) {
@@ -137,6 +143,9 @@ impl Reporter<'_> {
             }
             if let Some(text) = self.health.archive_error() {
                 add(Kind::NotArchived, text.to_owned());
+            }
+            if let Some(text) = archive_gap::alert_text(self.node) {
+                add(Kind::ArchiveGap, text);
             }
             for (kind, text) in &self.health.backup_alerts {
                 add(*kind, text.clone());

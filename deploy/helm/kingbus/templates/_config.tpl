@@ -23,6 +23,10 @@
   {{- /* Lagging readers may use half of the rest. */ -}}
   {{- $_ := set $config "retain_grace_bytes" (dig "retain_grace_bytes" (div (mul $bytes (sub 100 $percent)) 200) $config) -}}
 {{- end -}}
+{{- /* The other limits apply to each stream, so only this one protects the volume. */ -}}
+{{- if and $percent (not (hasKey $config "retain_free_bytes")) -}}
+  {{- $_ := set $config "retain_free_bytes" (min (div (include "kingbus.volumeBytes" . | int64) 5) 4294967296) -}}
+{{- end -}}
 data = "/var/lib/kingbus"
 {{- range $key, $value := $config }}
   {{- if not (kindIs "map" $value) }}
@@ -46,7 +50,7 @@ data = "/var/lib/kingbus"
 {{- $size := dig "spec" "resources" "requests" "storage" .Values.storage.size $claim | toString -}}
 {{- $units := dict "m" 0.001 "" 1 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12
   "Ki" 1024 "Mi" 1048576 "Gi" 1073741824 "Ti" 1099511627776 -}}
-{{- $unit := get $units (regexFind "[A-Za-z]*$" $size) | required "The volume's size has an unknown unit. Set config.retain_bytes." -}}
+{{- $unit := get $units (regexFind "[A-Za-z]*$" $size) | required "The volume's size has an unknown unit. Set storage.retainPercent to 0." -}}
 {{- mulf (regexReplaceAll "[A-Za-z]*$" $size "") $unit | int64 -}}
 {{- end -}}
 

@@ -69,6 +69,7 @@ impl Requests {
             | AdminInput::ChangeCdc { token, .. }
             | AdminInput::ChangeRegistry { token, .. }
             | AdminInput::ForgetReplica { token, .. }
+            | AdminInput::AcknowledgeArchiveGap { token }
             | AdminInput::ExpectVoters { token, .. }
             | AdminInput::FinalizeUpgrade { token, .. }
             | AdminInput::Failover { token, .. }

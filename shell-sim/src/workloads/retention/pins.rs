@@ -10,6 +10,9 @@ use crate::oracles::{OperatorSettings, Pin, Verdict, pinned_binlog_stays};
 use crate::workloads::archive::Archivers;
 use crate::workloads::replicas::Replicas;
 
+/// Its pin outlasts the grace limits, and ends only for lack of space.
+const OPTIONAL_ARCHIVE: &str = "the optional archive";
+
 /// Checks a purge by a leader that had applied the entry `applied` at `since_us`.
 pub(super) fn check_pins(
     env: &mut Env<'_>,
@@ -45,6 +48,10 @@ pub(super) fn check_pins(
             .any(|node| node.impaired.short_of_space_us >= Some(since_us));
     let is_grace_over =
         by == 0 && (needs_space || limits.any(|limits| is_grace_over(env, limits, base)));
+    let is_out_of_space = needs_space || env.was_short_of_space();
+    if by == 0 && is_out_of_space {
+        pins.retain(|pin| pin.holder != OPTIONAL_ARCHIVE);
+    }
     let is_pinned = pins.iter().any(|pin| pin.needs < base.first());
     env.probes.hit("purge_checked_against_pins");
     env.probes.hit_if(is_pinned, "purged_after_the_grace");
@@ -83,6 +90,9 @@ pub(super) fn registered_pins(
         }),
         pin("the archive", false, &|set| {
             requires_archive.then(|| set.archive_needs())
+        }),
+        pin(OPTIONAL_ARCHIVE, false, &|set| {
+            (env.settings.archiver_ms > 0).then(|| set.archive_needs())
         }),
     ]
 }

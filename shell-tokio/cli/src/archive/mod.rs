@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use clap::{Args, Subcommand};
+use kingbus_admin_api::endpoints;
 use kingbus_archive::{FileScanner, Inventory, ListedBackup, Manifest, ObjectKind, RetainedStart};
 use kingbus_archive_storage::{BackupDownload, Bucket, Download, Manifests};
 use kingbus_host::ArchiveId;
@@ -22,10 +23,10 @@ use serde_json::json;
 use self::output_file::{NewFile, sha256};
 use self::settings::ArchivedArgs;
 use self::streams::bucket_of;
-use crate::client::node_args::StreamArg;
+use crate::client::node_args::{NodeArgs, StreamArg};
 use crate::client::{local_node, note};
 use crate::status::text::table;
-use crate::terminal::output::{is_json, json_only, pretty, say, verified};
+use crate::terminal::output::{is_json, json_only, message, pretty, say, verified};
 use crate::terminal::progress::Progress;
 
 /// An empty archive means that the URL is wrong or the archive was lost.
@@ -66,6 +67,8 @@ pub(crate) enum ArchiveCommand {
         #[arg(long)]
         all_streams: bool,
     },
+    /// Clear the alert `archive-gap`. The gap itself remains
+    AcknowledgeGap(NodeArgs),
 }
 
 /// Selects the archive.
@@ -188,8 +191,13 @@ async fn latest(
 
 impl ArchiveCommand {
     pub(crate) fn run(self) -> Result<()> {
+        if let ArchiveCommand::AcknowledgeGap(node) = &self {
+            node.client()?.call(&endpoints::ACKNOWLEDGE_GAP)?;
+            return message("Acknowledged the gap. A restore past it needs a newer backup.");
+        }
         block_on(async {
             match self {
+                ArchiveCommand::AcknowledgeGap(_) => unreachable!("it needs no runtime"),
                 ArchiveCommand::List { location } => list(&location.open().await?).await,
                 ArchiveCommand::Get {
                     location,

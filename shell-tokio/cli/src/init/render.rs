@@ -10,6 +10,10 @@ use kingbus_platform::secret::Secret;
 
 use super::cluster::Cluster;
 
+/// Twice the free space at which lagging readers lose their grace, and four times that at which ingest
+/// stalls.
+const FREE_BYTES: &str = "4GiB";
+
 /// The settings of a new node or cluster.
 #[derive(Clone, Debug)]
 pub(crate) struct Answers {
@@ -65,6 +69,8 @@ impl Answers {
              private to this node.\n",
         );
         keys(&mut out, &[("data", path(&own.data))]);
+        out.push_str("\n# The oldest binlog is purged to keep this much disk space free.\n");
+        keys(&mut out, &[("retain_free_bytes", quoted(FREE_BYTES))]);
         if let Some(bytes) = &own.retain_bytes {
             out.push_str("\n# Retention limit.\n");
             keys(&mut out, &[("retain_bytes", quoted(bytes))]);
@@ -202,6 +208,7 @@ mod tests {
         };
         let config = read(&written, 2);
         assert_eq!(config.limits.bytes, Some(20 << 30));
+        assert_eq!(config.limits.free_bytes, Some(4 << 30));
         assert_eq!(config.admin.token, Some(Secret::new("admin")));
         assert_eq!(config.admin.monitor_token, Some(Secret::new("monitor")));
         let cluster = config.cluster.expect("one");

@@ -111,7 +111,9 @@ pub(super) fn read(section: ArchiveSection) -> Result<Archive, (&'static str, St
         keep_s: keep
             .transpose()
             .map_err(|text| ("archive.keep_for", text))?,
-        backup_interval_s: deadline(section.backup_interval)
+        backup_interval_s: (section.backup_interval)
+            .map(|text| Ok(deadline(Some(text))?.unwrap_or(u64::MAX)))
+            .transpose()
             .map_err(|text| ("archive.backup_interval", text))?,
         drill_interval_s: deadline(section.drill_interval)
             .map_err(|text| ("archive.drill_interval", text))?,

@@ -30,6 +30,11 @@ pub struct File {
     /// Default: unlimited
     #[cfg_attr(feature = "schema", schemars(with = "Option<String>", extend("format" = "size")))]
     pub(super) retain_bytes: Option<toml::Value>,
+    /// How much of each node's disk to keep free by purging the oldest binlog files. `kingbus init`
+    /// writes `"4GiB"`. Set the same value on every node.
+    /// Default: none
+    #[cfg_attr(feature = "schema", schemars(with = "Option<String>", extend("format" = "size")))]
+    pub(super) retain_free_bytes: Option<toml::Value>,
     /// How much extra to retain for a lagging replica or node. Set the same value on every node.
     /// Default: `"16GiB"`
     #[cfg_attr(feature = "schema", schemars(with = "Option<String>", extend("format" = "size")))]
@@ -123,8 +128,8 @@ pub(super) struct ArchiveSection {
     /// good backup stays, and so does the binlog that a backup needs.
     /// Default: forever
     pub(super) keep_for: Option<String>,
-    /// Raise an alert if the newest usable backup is older than this, such as `"36h"`.
-    /// Default: never
+    /// Raise an alert if the newest usable backup is older than this, such as `"36h"`, or `"none"`.
+    /// Default: `"8d"`, once there is a backup
     pub(super) backup_interval: Option<String>,
     /// Raise an alert if no drill has succeeded for this long, such as `"35d"`.
     /// Default: never

@@ -396,6 +396,11 @@ impl NodeHandle {
             .await
     }
 
+    pub async fn acknowledge_archive_gap(&self) -> Result<(), Refusal> {
+        self.request(|token| AdminInput::AcknowledgeArchiveGap { token })
+            .await
+    }
+
     pub async fn finalize_upgrade(&self, is_dry_run: bool) -> Result<(), Refusal> {
         self.request(|token| AdminInput::FinalizeUpgrade { token, is_dry_run })
             .await

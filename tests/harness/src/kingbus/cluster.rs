@@ -202,9 +202,21 @@ impl Cluster {
     }
 
     /// Purges everything before this file as soon as it is no longer pinned, and waits until all
-    /// running nodes have applied the purge.
+    /// running nodes have applied the purge. Disconnected replicas are forgotten.
     pub fn purge(&self, to: &str) {
         wait::until("it is purged", || {
+            let status = self.nodes[self.leader_now()?].status()?;
+            for replica in status["disconnected_replicas"]
+                .as_array()
+                .into_iter()
+                .flatten()
+            {
+                self.admin(
+                    "DELETE",
+                    &format!("/v1/replicas/{}", replica["server_id"]),
+                    "",
+                );
+            }
             self.admin("POST", "/purge", &json!({ "to": to }).to_string())
                 .filter(|answer| answer.code == 200)?;
             let mut firsts = self

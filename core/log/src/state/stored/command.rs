@@ -84,6 +84,9 @@ impl Command {
                 | SafeguardChange::ChannelCa(..) => {
                     tagged(CAS_VERSION, v6::Command::Safeguard { by, number, change })
                 }
+                SafeguardChange::ArchiveGap(_) => {
+                    tagged(Version(7), v6::Command::Safeguard { by, number, change })
+                }
             },
         }
     }

@@ -38,6 +38,7 @@ enum Field {
     SemiSyncExpected,
     ServerCas(BTreeMap<Server, ServerCa>),
     ChannelCas(BTreeMap<Server, ChannelCa>),
+    ArchiveGap(String),
 }
 
 /// What a state and its base have in addition to version 2.
@@ -94,6 +95,7 @@ impl Field {
             | Field::SinkTopics(_)
             | Field::SemiSyncExpected => Version(6),
             Field::ServerCas(_) | Field::ChannelCas(_) => CAS_VERSION,
+            Field::ArchiveGap(_) => Version(7),
         }
     }
 
@@ -111,6 +113,7 @@ impl Field {
             is_semi_sync_expected,
             server_cas,
             channel_cas,
+            archive_gap,
         } = applied.catalog.safeguards.clone();
         let reasons = applied.catalog.cdc.earlier_reasons();
         let deliveries = applied.catalog.cdc.deliveries.iter();
@@ -132,6 +135,7 @@ impl Field {
             is_semi_sync_expected.then_some(Field::SemiSyncExpected),
             (!server_cas.is_empty()).then_some(Field::ServerCas(server_cas)),
             (!channel_cas.is_empty()).then_some(Field::ChannelCas(channel_cas)),
+            archive_gap.map(Field::ArchiveGap),
         ];
         let fields: Vec<Field> = fields.into_iter().flatten().collect();
         assert!(
@@ -158,6 +162,7 @@ impl Field {
             Field::SemiSyncExpected => safeguards.is_semi_sync_expected = true,
             Field::ServerCas(cas) => safeguards.server_cas = cas,
             Field::ChannelCas(cas) => safeguards.channel_cas = cas,
+            Field::ArchiveGap(file) => safeguards.archive_gap = Some(file),
             Field::EarlierReasons(reasons) => applied.catalog.cdc.set_earlier_reasons(reasons),
             Field::SinkTopics(mut topics) => {
                 for (sink, delivery) in &mut applied.catalog.cdc.deliveries {

@@ -66,3 +66,8 @@ pub(crate) async fn begin_purge(port: Port, body: JsonBody<NewPurge>) -> Result<
         requests.purge(new.to).await.map(|()| String::new())
     })
 }
+
+pub(crate) async fn acknowledge_gap(port: Port) -> Result<Json<Done>, Response> {
+    port.done(|node| async move { node.acknowledge_archive_gap().await })
+        .await
+}

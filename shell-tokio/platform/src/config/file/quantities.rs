@@ -38,6 +38,11 @@ impl ConfigReader<'_> {
             limit(text(&file.retain_bytes)),
             size::parse_limit,
         )?;
+        let free_bytes = read(
+            "retain_free_bytes",
+            limit(text(&file.retain_free_bytes)),
+            size::parse_explicit,
+        )?;
         let grace = read(
             "retain_grace_bytes",
             text(&file.retain_grace_bytes),
@@ -69,6 +74,7 @@ impl ConfigReader<'_> {
             limits: Limits {
                 bytes,
                 seconds,
+                free_bytes,
                 held_bytes: grace.unwrap_or(GRACE_BYTES_DEFAULT),
                 ..Limits::default()
             },
