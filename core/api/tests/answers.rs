@@ -324,6 +324,14 @@ fn failover_is_ready_only_if_nothing_would_keep_it_from_happening() {
             (
                 |c| c.failover.failover_fence = Fence::None,
                 "warning No fence",
+                "wait for an operator",
+            ),
+            (
+                |c| {
+                    c.failover.failover_fence = Fence::None;
+                    c.failover.allows_data_loss = true;
+                },
+                "warning No fence",
                 "cut off",
             ),
         ],

@@ -1,6 +1,7 @@
 //! Integration tests of `kingbus-log`, linked into one executable.
 
 mod catalog;
+mod failover_policy;
 mod format_6;
 mod members;
 mod memory_disk;

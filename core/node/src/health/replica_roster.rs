@@ -155,8 +155,8 @@ impl ReplicaRoster {
     pub(crate) fn pins(&self) -> impl Iterator<Item = (Index, String)> {
         self.absent().map(|entry| {
             let text = format!(
-                "the disconnected replica {} may still need it; if it is gone for good, run `kingbus replicas \
-                 forget {}`",
+                "the disconnected replica {} may still need it; if it is gone for good, run `kingbus \
+                 replicas forget {}`",
                 entry.client, entry.server_id
             );
             (entry.needs, text)

@@ -56,29 +56,3 @@ fn has_alert(topology: &mut Topology, kind: Kind) -> bool {
     let alerts = topology.cluster.status(follower).alerts;
     alerts.iter().any(|alert| alert.name == kind.name())
 }
-
-#[test]
-fn failover_without_a_fence_waits_for_consent_also_before_the_upgrade_is_finalized() {
-    for version in [Version::MINIMUM, Version::LAST] {
-        let mut topology = Topology::new(version);
-        let mut policy = Policy {
-            after_ms: Some(1_000),
-            promotes: true,
-            ..Policy::default()
-        };
-        topology.change(FailoverChange::Policy(policy)).unwrap();
-        topology.wait(20_000);
-        topology.server(DB1).is_down = true;
-        topology.wait(30_000);
-        assert!(has_alert(&mut topology, Kind::FailoverBlocked));
-        assert!(!topology.writable().contains(&DB2));
-
-        policy.allows_data_loss = true;
-        topology.change(FailoverChange::Policy(policy)).unwrap();
-        topology.wait_until("db2 is promoted", |topology| {
-            topology.writable().contains(&DB2)
-        });
-        topology.wait(2_000);
-        assert!(topology.failover_status().allows_data_loss);
-    }
-}

@@ -83,7 +83,13 @@ fn report_has_the_layout_of_version_2_and_then_the_complete_status() {
         let mut topology = blocked(version);
         let (status, (report, trailer)) = (topology.failover_status(), latest_report(&topology));
         let complete = postcard::take_from_bytes::<Option<FailoverStatus>>(&trailer);
-        assert_eq!(complete.expect("a trailer").0.as_ref(), Some(&status));
+        // The consent travels in a tagged field, which version 6 ignores.
+        assert!(status.allows_data_loss);
+        let untagged = FailoverStatus {
+            allows_data_loss: false,
+            ..status.clone()
+        };
+        assert_eq!(complete.expect("a trailer").0, Some(untagged));
         assert!(status.failed.is_some());
 
         let text = status.candidates[0].text.clone();
@@ -122,6 +128,7 @@ fn follower_sees_the_blockers() {
         let reported = leader
             .and_then(|one| one.report?.source?.failover_state)
             .expect("the leader's status");
+        assert!(reported.allows_data_loss);
         assert_eq!(
             reported.candidates[0].blockers[0].code,
             CheckCode::OfflineMode

@@ -31,6 +31,7 @@ pub const WORKLOAD: Registration = Registration {
         GROUP,
         FAILOVER_MS,
         ATTACHES,
+        REQUIRES_FENCE,
         PROMOTE_HOOK,
         FENCE_HOOK,
         HOOK_FAULT_PPM,
@@ -61,6 +62,8 @@ pub(crate) const GROUP: Setting = setting("group", 0, 1);
 pub(crate) const FAILOVER_MS: Setting = setting("failover_ms", 1_000, 60_000);
 /// 1: a source that has failed becomes a replica.
 const ATTACHES: Setting = setting("attaches", 0, 1);
+/// 1: the policy does not allow data loss.
+const REQUIRES_FENCE: Setting = setting("requires_fence", 0, 1);
 pub(crate) const PROMOTE_HOOK: Setting = setting("promote_hook", 0, 1);
 pub(crate) const FENCE_HOOK: Setting = setting("fence_hook", 0, 1);
 /// The share of hook runs that fail or hang.

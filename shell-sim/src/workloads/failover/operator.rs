@@ -12,7 +12,7 @@ use kingbus_node::io::AdminInput;
 use super::checks::{Checks, checks};
 use super::faults::{begin_outage, end_outage};
 use super::hooks::power_cycle;
-use super::{ATTACHES, BROKEN_AFTER_HOOK, FAILOVER_MS, semi_sync_variables};
+use super::{ATTACHES, BROKEN_AFTER_HOOK, FAILOVER_MS, REQUIRES_FENCE, semi_sync_variables};
 use crate::engine::trace::Note;
 use crate::engine::{Env, Workload, refusal};
 use crate::models::fleet::{KINGBUS, Outage, Quirk, ServerId};
@@ -77,7 +77,7 @@ impl Operator {
                 after_ms,
                 promotes: after_ms.is_some(),
                 attaches: after_ms.is_some() && ATTACHES.get(env.settings) > 0,
-                allows_data_loss: after_ms.is_some(),
+                allows_data_loss: after_ms.is_some() && REQUIRES_FENCE.get(env.settings) == 0,
             })
         };
         let definition = Some(definition(ServerId::FIRST));

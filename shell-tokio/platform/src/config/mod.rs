@@ -201,8 +201,8 @@ pub struct Source {
     pub password: Secret,
     /// Where an empty store starts replicating.
     pub start: Start,
-    /// Whether to act as a semi-synchronous replica if the source supports it. With `None`, only if the source
-    /// has no other one.
+    /// Whether to act as a semi-synchronous replica if the source supports it. With `None`, only if the
+    /// source has no other one.
     pub semi_sync: Option<bool>,
     /// Requested connection compression.
     pub compression: CompressionSettings,
