@@ -122,11 +122,7 @@ impl Site {
                 let (name, value) = password.split_once('=').expect("an assignment");
                 self.operator.export(name, value);
             }
-            ["kingbus", "doctor"] => wait::until("doctor passes", || {
-                let outcome = self.operator.run("doctor");
-                eprintln!("$ {line}\n{}", outcome.output);
-                (outcome.code == Some(0)).then_some(())
-            }),
+            ["kingbus", "doctor"] => self.run_doctor(),
             ["kingbus", ..] => self.run_kingbus(line),
             ["ssh", _, "'install", ..] => {}
             [.., "enable", "--now", "kingbus"] => self.start_node(),
@@ -134,6 +130,25 @@ impl Site {
             ["ssh", "root@db1", "systemctl", "start", _] => self.servers[0].resume(),
             _ => panic!("unknown command: {line}"),
         }
+    }
+
+    /// Only the placement may fail, because the test's nodes share a host.
+    fn run_doctor(&self) {
+        // The harness has changed these from the server's defaults.
+        let set_durability = |sync_binlog: u8, flush_log: u8| {
+            let statement = format!(
+                "SET GLOBAL sync_binlog = {sync_binlog}, GLOBAL innodb_flush_log_at_trx_commit = {flush_log}"
+            );
+            self.servers
+                .iter()
+                .for_each(|server| server.run(&[&statement]));
+        };
+        set_durability(1, 1);
+        wait::until("doctor passes", || {
+            let output = self.operator.run("doctor").output;
+            (output.contains("FAIL     placement") && output.contains("Failed: 1.")).then_some(())
+        });
+        set_durability(0, 2);
     }
 
     fn run_kingbus(&mut self, printed: &str) {
