@@ -99,7 +99,7 @@ fn difference_of_a_promoted_candidate_stays_visible_until_it_is_repaired() {
     set.wait_alert("source-differs", "shop.items");
     wait::until("the summary names the table", || {
         let events = operator.run("events").output;
-        let loss = format!("Data loss: possible, because {new} differed");
+        let loss = format!("{new} also differed in shop.items");
         events.contains(&loss).then_some(())
     });
     operator
