@@ -22,7 +22,7 @@ pub(crate) struct Definition {
     pub(crate) layout: Layout,
     /// The position of each column of the layout among all of the table's.
     pub(crate) ordinals: Vec<usize>,
-    /// Each column and the key, spelled alike by every version.
+    /// Each column and unique key, spelled alike by every version.
     parts: Vec<String>,
 }
 
@@ -79,6 +79,7 @@ impl Definition {
         if !key.is_empty() {
             parts.push(format!("the key ({})", key.join(", ")));
         }
+        parts.extend(unique_keys(indexes));
         Ok(Definition {
             layout,
             ordinals,
@@ -154,6 +155,26 @@ pub(crate) fn difference(
             .to_owned()
     };
     Some(Difference::Definition(sides.map(part)))
+}
+
+/// Describes the unique keys in the result of `SHOW INDEX`, without their names, which the server may choose.
+fn unique_keys(indexes: &Rows) -> BTreeSet<String> {
+    let mut keys = BTreeMap::<&str, Vec<String>>::new();
+    for row in indexes {
+        if let [_, non_unique, name, _, column, _, _, prefix, ..] = &row[..]
+            && non_unique == "0"
+        {
+            let part = match (column.as_str(), prefix.as_str()) {
+                ("", _) => "an expression".to_owned(),
+                (_, "") => column.clone(),
+                _ => format!("{column}({prefix})"),
+            };
+            keys.entry(name).or_default().push(part);
+        }
+    }
+    keys.values()
+        .map(|parts| format!("the unique key ({})", parts.join(", ")))
+        .collect()
 }
 
 fn foreign_keys((database, table): &Name) -> String {

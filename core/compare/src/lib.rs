@@ -1,4 +1,4 @@
-//! Compares a replica's tables and rows with the source's, while writes continue.
+//! Compares a replica's tables, rows and stored programs with the source's, while writes continue.
 //!
 //! ```text
 //! scan both ── suspects ──> read the source, then the replica, then the source again
@@ -16,6 +16,7 @@ mod cursor;
 mod definition;
 mod error;
 mod listing;
+mod objects;
 mod replay;
 mod report;
 mod scan;
@@ -31,7 +32,9 @@ use std::collections::BTreeSet;
 
 pub use self::error::Error;
 use self::listing::Listing;
-pub use self::report::{Difference, Mismatch, Report, RowDifference, TableResult, Verdict};
+pub use self::report::{
+    DatabaseResult, Difference, Mismatch, Report, RowDifference, TableResult, Verdict,
+};
 use self::servers::Servers;
 use self::table::Tables;
 pub use self::world::{Side, World, session};
@@ -85,5 +88,6 @@ fn compare_all(
             report.remaining = &listing.names(servers)? - &compared;
         }
     }
+    report.databases = objects::compare(servers, &listing.selection, &compared)?;
     servers.world.stored().map(drop)
 }

@@ -15,7 +15,7 @@ use crate::world::Side;
 
 pub(crate) struct Listing {
     target: Target,
-    selection: Selection,
+    pub(crate) selection: Selection,
 }
 
 impl Listing {

@@ -10,6 +10,7 @@ use crate::error::Error;
 #[derive(Debug, Default)]
 pub struct Report {
     pub tables: Vec<TableResult>,
+    pub databases: Vec<DatabaseResult>,
     /// Why the comparison has ended early.
     pub error: Option<Error>,
     /// The tables that it did not get to.
@@ -21,6 +22,15 @@ pub struct TableResult {
     pub name: Name,
     /// As read from the source.
     pub rows: u64,
+    pub verdict: Verdict,
+}
+
+/// The result for the triggers, routines, views and events of a database.
+#[derive(Debug, PartialEq, Eq)]
+pub struct DatabaseResult {
+    pub name: String,
+    /// Otherwise, it covers only the triggers of some tables, and some views.
+    pub is_whole: bool,
     pub verdict: Verdict,
 }
 
@@ -38,6 +48,8 @@ pub enum Difference {
     Extra,
     /// The first part of the definition that differs, on the source and on the replica.
     Definition([String; 2]),
+    /// A clause for each trigger, routine, view or event.
+    Objects(Vec<String>),
     Rows {
         rows: Vec<RowDifference>,
         /// Whether all other rows are equal.
@@ -68,6 +80,7 @@ impl fmt::Display for Difference {
             Difference::Definition([source, replica]) => {
                 write!(f, "the source has {source}, but the replica has {replica}")
             }
+            Difference::Objects(clauses) => write!(f, "{:.1000}", clauses.join(", ")),
             Difference::Rows { rows, is_complete } => {
                 let bound = if *is_complete { "" } else { "at least " };
                 match rows.len() {

@@ -9,6 +9,9 @@ use mysql::prelude::Queryable;
 
 use super::{pair, tamper};
 
+const TRIGGER: &str =
+    "CREATE TRIGGER shop.counted BEFORE INSERT ON shop.codes FOR EACH ROW SET NEW.code = 1";
+
 #[test]
 fn difference_is_named_and_raises_an_alert_until_it_is_gone() {
     let (set, operator) = pair("compare", Version::V8_4);
@@ -22,6 +25,11 @@ fn difference_is_named_and_raises_an_alert_until_it_is_gone() {
     source.run(&[
         "CREATE TABLE shop.gone (id INT)",
         "CREATE TABLE shop.wider (a CHAR(3))",
+        "CREATE TABLE shop.codes (id INT PRIMARY KEY, code INT UNIQUE)",
+        TRIGGER,
+        "CREATE PROCEDURE shop.close(IN day DATE) SELECT 1",
+        "CREATE VIEW shop.named AS SELECT name FROM shop.items",
+        "CREATE EVENT shop.nightly ON SCHEDULE EVERY 1 DAY DO DO 1",
     ]);
     compare("").expect(0, "matches the source");
 
@@ -42,13 +50,39 @@ fn difference_is_named_and_raises_an_alert_until_it_is_gone() {
             "ALTER TABLE shop.wider MODIFY a CHAR(4)",
             "ALTER TABLE shop.wider MODIFY a CHAR(3)",
         ],
+        [
+            "ALTER TABLE shop.codes DROP KEY code",
+            "ALTER TABLE shop.codes ADD UNIQUE other (code)",
+        ],
+        ["DROP TRIGGER shop.counted", TRIGGER],
+        [
+            "DROP PROCEDURE shop.close",
+            "CREATE PROCEDURE shop.close(IN day DATE) SELECT /* again */ 1",
+        ],
+        [
+            "ALTER VIEW shop.named AS SELECT id FROM shop.items",
+            "ALTER VIEW shop.named AS SELECT name FROM shop.items",
+        ],
+        [
+            "ALTER EVENT shop.nightly ON SCHEDULE EVERY 2 DAY",
+            "ALTER EVENT shop.nightly ON SCHEDULE EVERY 1 DAY",
+        ],
     ];
     tamper(replica, &changes.map(|[change, _]| change));
     let expected = "shop.extra: the source has no such table\n\
         shop.gone: the table is missing\n\
         shop.items: 3 rows differ\n  id=1: different name\n  id=2: missing\n  id=4: not on the source\n\
         shop.wider: the source has `a` char(3)";
-    compare("").expect(1, expected);
+    let outcome = compare("");
+    for text in [
+        expected,
+        "shop.codes: the source has the unique key (code)",
+        "shop: the event `nightly` differs, the procedure `close` is missing, the trigger `counted` is \
+         missing, the view `named` differs",
+    ] {
+        assert!(outcome.output.contains(text), "{}", outcome.output);
+    }
+    outcome.expect(1, expected);
     set.wait_alert("candidate-differs", "shop.items");
     set.wait_check(1, "blockers", "rows_differ");
 
@@ -68,6 +102,9 @@ fn difference_is_named_and_raises_an_alert_until_it_is_gone() {
     source.run(&["CREATE USER clerk", "GRANT SELECT ON shop.items TO clerk"]);
     wait_same_executed(source, replica);
     compare("--user clerk").expect(3, "may not read");
+    compare("--user clerk --tables shop.items").expect(3, "needs TRIGGER");
+    source.run(&["GRANT TRIGGER ON shop.items TO clerk"]);
+    wait_same_executed(source, replica);
     compare("--user clerk --tables shop.items").expect(0, "");
 
     let started = Instant::now();

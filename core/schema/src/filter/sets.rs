@@ -29,6 +29,12 @@ impl Selection {
             }
     }
 
+    /// Whether a database is included as a whole, even if some of its tables are excluded.
+    pub fn includes_database(&self, database: &str) -> bool {
+        self.wants_some_of(database)
+            && self.includes_all(&TablePattern::of(&TableSet::Database(database.to_owned())))
+    }
+
     /// Returns the set that has exactly the selected tables, if there is one.
     pub fn as_set(&self) -> Option<TableSet> {
         let [only] = <[TableSet; 1]>::try_from(self.table_sets()).ok()?;

@@ -9,7 +9,7 @@ use kingbus_admin_api::source::NewComparison;
 use kingbus_api::input::duration;
 use kingbus_base::text::printable;
 use kingbus_compare::{
-    Comparison, Difference, Mismatch, Report, RowDifference, TableResult, Verdict,
+    Comparison, DatabaseResult, Difference, Mismatch, Report, RowDifference, TableResult, Verdict,
 };
 use kingbus_log::state::failover_state::Server;
 use kingbus_provision::{World as _, candidate_address};
@@ -110,6 +110,7 @@ pub(super) fn run(
         .map(table_json)
         .chain(unreached)
         .collect();
+    fields["databases"] = report.databases.iter().map(database_json).collect();
     fields["error"] = json!(report.error.as_ref().map(ToString::to_string));
     fields["result"] = json!(tally.result());
     let details = if is_json() {
@@ -146,6 +147,8 @@ pub(crate) struct Tally {
     pub(crate) equal: Vec<String>,
     pub(crate) different: Vec<String>,
     unchecked: usize,
+    /// Each database whose triggers, routines, views and events are all equal, as `DATABASE.*`.
+    equal_databases: Vec<String>,
     pub(crate) rows: u64,
     pub(crate) is_whole: bool,
 }
@@ -161,13 +164,24 @@ impl Tally {
         };
         let unchecked = names(|verdict| matches!(verdict, Verdict::NotChecked(_))).len()
             + report.remaining.len();
-        Tally {
+        let mut tally = Tally {
             equal: names(|verdict| *verdict == Verdict::Equal),
             different: names(|verdict| matches!(verdict, Verdict::Different(_))),
             unchecked,
+            equal_databases: Vec::new(),
             rows: report.tables.iter().map(|table| table.rows).sum(),
             is_whole: unchecked == 0 && report.error.is_none(),
+        };
+        for database in &report.databases {
+            let name = format!("{}.*", database.name);
+            match database.verdict {
+                Verdict::Equal if database.is_whole => tally.equal_databases.push(name),
+                Verdict::Equal => {}
+                Verdict::Different(_) => tally.different.push(name),
+                Verdict::NotChecked(_) => tally.is_whole = false,
+            }
         }
+        tally
     }
 
     fn result(&self) -> &'static str {
@@ -190,7 +204,10 @@ impl Tally {
         }
         format!(
             "Tables: {equal} equal, {} different, {unchecked} not checked.",
-            self.different.len()
+            self.different
+                .iter()
+                .filter(|name| !name.ends_with(".*"))
+                .count()
         )
     }
 }
@@ -212,7 +229,7 @@ fn record(
         equal: if complete {
             Vec::new()
         } else {
-            tally.equal.clone()
+            [&tally.equal[..], &tally.equal_databases].concat()
         },
         complete,
     };
@@ -245,6 +262,17 @@ pub(crate) fn details(report: &Report) -> String {
             }
         }
     }
+    for DatabaseResult { name, verdict, .. } in &report.databases {
+        match verdict {
+            Verdict::Equal => {}
+            Verdict::NotChecked(reason) => {
+                line(format!(
+                    "{name}: triggers, routines, views and events not checked: {reason}"
+                ));
+            }
+            Verdict::Different(difference) => line(format!("{name}: {difference}")),
+        }
+    }
     if let Some(error) = &report.error {
         line(format!("The comparison has ended early: {error}."));
     }
@@ -254,23 +282,34 @@ pub(crate) fn details(report: &Report) -> String {
 fn rows_of(difference: &Difference) -> &[RowDifference] {
     match difference {
         Difference::Rows { rows, .. } => rows,
-        Difference::Missing | Difference::Extra | Difference::Definition(_) => &[],
+        Difference::Missing
+        | Difference::Extra
+        | Difference::Definition(_)
+        | Difference::Objects(_) => &[],
     }
 }
 
-fn table_json(
-    TableResult {
-        name,
-        rows,
-        verdict,
-    }: &TableResult,
-) -> Value {
+fn table_json(table: &TableResult) -> Value {
+    let mut fields = verdict_json(&table.verdict);
+    fields["database"] = json!(table.name.0);
+    fields["table"] = json!(table.name.1);
+    fields["rows"] = json!(table.rows);
+    fields
+}
+
+fn database_json(database: &DatabaseResult) -> Value {
+    let mut fields = verdict_json(&database.verdict);
+    fields["database"] = json!(database.name);
+    fields
+}
+
+fn verdict_json(verdict: &Verdict) -> Value {
     let row_json = |RowDifference { key, mismatch }: &RowDifference| match mismatch {
         Mismatch::Missing => json!({ "key": key, "kind": "missing" }),
         Mismatch::Extra => json!({ "key": key, "kind": "extra" }),
         Mismatch::Columns(columns) => json!({ "key": key, "kind": "changed", "columns": columns }),
     };
-    let mut table = match verdict {
+    match verdict {
         Verdict::Equal => json!({ "result": "equal" }),
         Verdict::NotChecked(reason) => json!({ "result": "not_checked", "reason": reason }),
         Verdict::Different(difference) => json!({
@@ -278,9 +317,5 @@ fn table_json(
             "reason": difference.to_string(),
             "differences": rows_of(difference).iter().map(row_json).collect::<Value>(),
         }),
-    };
-    table["database"] = json!(name.0);
-    table["table"] = json!(name.1);
-    table["rows"] = json!(rows);
-    table
+    }
 }
