@@ -132,6 +132,9 @@ impl Attach {
                 && target.errant().is_empty(),
         };
         settings::disable_semi_sync(plan, server, seen);
+        if let Some(is_full) = cluster.logs_column_names {
+            settings::set_row_metadata(plan, server, seen, is_full);
+        }
         redirect.stop(plan);
         if seen.is_mariadb() {
             // A node refuses a position that it does not know yet.

@@ -22,6 +22,8 @@ pub struct Cluster {
     pub nodes: Vec<Server>,
     /// Includes those whose ports are unknown.
     pub node_count: usize,
+    /// Whether the source has `binlog_row_metadata = FULL`, if that is known.
+    pub logs_column_names: Option<bool>,
     pub candidates: Vec<CandidateStatus>,
 }
 

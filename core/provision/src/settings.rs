@@ -2,7 +2,7 @@
 
 use kingbus_log::state::failover_state::Server;
 use kingbus_log::state::intents::Persisted;
-use kingbus_mysql::{Action, Observation};
+use kingbus_mysql::{Action, Observation, Privilege};
 
 use crate::plan::{Plan, statements_of};
 
@@ -39,6 +39,37 @@ pub(crate) fn enable_strict_mode(plan: &mut Plan, server: &Server, seen: &Observ
         let statement = set(seen, "gtid_strict_mode", "ON");
         plan.sql(server, "Enable gtid_strict_mode", [statement]);
         note_option_file(plan, server, seen, "gtid_strict_mode = ON");
+    }
+}
+
+/// Has the binlog name the columns or not, where the server has that choice. Without the names, DDL that
+/// bypasses the binlog can put a hidden value under another column's name.
+pub(crate) fn set_row_metadata(
+    plan: &mut Plan,
+    server: &Server,
+    seen: &Observation,
+    is_full: bool,
+) {
+    const NAME: &str = "binlog_row_metadata";
+    if seen
+        .variables
+        .get(NAME)
+        .is_none_or(|value| (value == "FULL") == is_full)
+    {
+        return;
+    }
+    let value = if is_full { "FULL" } else { "MINIMAL" };
+    if seen.has(Privilege::SystemVariablesAdmin) {
+        plan.sql(
+            server,
+            format!("Set {NAME} to {value}"),
+            [set(seen, NAME, value)],
+        );
+        note_option_file(plan, server, seen, &format!("{NAME} = {value}"));
+    } else {
+        plan.notes.push(format!(
+            "{server} does not let this account set {NAME} = {value}. Set it in the provider's console."
+        ));
     }
 }
 
@@ -123,5 +154,38 @@ fn candidate_gets_its_plugins_while_super_read_only_is_off() {
             }
         }
         assert_eq!((installed, is_fenced), (2, true));
+    }
+}
+
+#[test]
+fn row_metadata_is_set_only_where_it_exists_and_differs() {
+    let server = Server {
+        host: "db2".to_owned(),
+        port: 3306,
+    };
+    for (value, is_full, expected) in [
+        (Some("MINIMAL"), true, Some("FULL")),
+        (Some("FULL"), false, Some("MINIMAL")),
+        (Some("FULL"), true, None),
+        (Some("NO_LOG"), false, None),
+        (None, true, None),
+    ] {
+        let variable = value.map(|value| ("binlog_row_metadata".to_owned(), value.to_owned()));
+        let seen = Observation {
+            version: "8.4.2".to_owned(),
+            variables: variable.into_iter().collect(),
+            ..Observation::default()
+        };
+        let mut plan = Plan::default();
+        set_row_metadata(&mut plan, &server, &seen, is_full);
+        let statements = plan.steps.iter().flat_map(|step| step.statements());
+        let text = String::from_iter(statements.chain(plan.notes.clone()));
+        match expected {
+            Some(value) => assert!(
+                text.contains(&format!("binlog_row_metadata = {value}")),
+                "{text}"
+            ),
+            None => assert_eq!(text, ""),
+        }
     }
 }

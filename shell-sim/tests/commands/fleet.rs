@@ -244,6 +244,7 @@ impl Fleet {
                 port: 3307,
             }],
             node_count: 1,
+            logs_column_names: Some(true),
             candidates: self.candidates.keys().map(candidate).collect(),
         }
     }

@@ -190,6 +190,7 @@ fn prepare_enables_gtids_without_breaking_a_replica() {
             },
             watch_ms: 0,
             ignores_readers: false,
+            keeps_row_metadata: false,
         });
         // The plan says that a restart undoes the switch on this version, until its option file has it.
         world.has_restarts = version != Version::V5_7;

@@ -24,6 +24,8 @@ pub struct Prepare {
     pub watch_ms: u64,
     /// Whether to switch to GTIDs although readers are unknown.
     pub ignores_readers: bool,
+    /// Whether to leave `binlog_row_metadata` as it is.
+    pub keeps_row_metadata: bool,
 }
 
 impl Prepare {
@@ -55,6 +57,17 @@ impl Prepare {
                 ));
             }
             plan.notes.extend(restart_note(server, seen));
+        }
+        if !self.keeps_row_metadata {
+            let steps = plan.steps.len();
+            for Member { server, seen, .. } in &topology.members {
+                settings::set_row_metadata(&mut plan, server, seen, true);
+            }
+            if plan.steps.len() > steps {
+                let text = "Maxwell 1.22 cannot read a binlog with binlog_row_metadata = FULL. If you use \
+                            it, add --keep-row-metadata.";
+                plan.notes.push(text.to_owned());
+            }
         }
         if let Some(text) = topology.unnamed_replicas(world)? {
             let advice = "To prepare a MySQL replica too, name it with --replica.";

@@ -53,6 +53,9 @@ pub(crate) struct PrepareArgs {
     /// Switch to GTIDs although some binlog readers are not known replicas
     #[arg(long)]
     ignore_readers: bool,
+    /// Do not set binlog_row_metadata to FULL. DDL that bypasses the binlog can then reveal a hidden column
+    #[arg(long)]
+    keep_row_metadata: bool,
     /// Configuration file with the account [default: ./kingbus.toml or /etc/kingbus/kingbus.toml]
     #[arg(long, value_name = "FILE", env = "KINGBUS_CONFIG")]
     config: Option<PathBuf>,
@@ -91,6 +94,7 @@ impl PrepareArgs {
             account,
             watch_ms,
             ignores_readers: self.ignore_readers,
+            keeps_row_metadata: self.keep_row_metadata,
         };
         if !run(&Procedure::Prepare(prepare), &mut world, &self.confirm)? {
             return Ok(());

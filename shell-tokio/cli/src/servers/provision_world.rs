@@ -13,6 +13,7 @@ use kingbus_admin_api::headers::is_loopback;
 use kingbus_admin_api::source::{NewCandidate, NewComparison, Precheck, leaders_source};
 use kingbus_api::input::bare_host;
 use kingbus_api::refusal::ErrorCode;
+use kingbus_api::schema::NameOrigin;
 use kingbus_api::states::SourceState;
 use kingbus_base::text::printable;
 use kingbus_binlog::Flavor;
@@ -115,6 +116,10 @@ impl ProvisionWorld {
                 .map_err(|error| anyhow!("server_uuid: {error}"))?,
             nodes,
             node_count: status.members.len(),
+            logs_column_names: status
+                .schema
+                .as_ref()
+                .map(|schema| schema.names == NameOrigin::Binlog),
             candidates: failover.candidates,
         })
     }
