@@ -63,7 +63,8 @@ pub struct SinkStatus {
     pub lag_transactions: u64,
     /// That node's latest report.
     pub report: SinkReport,
-    /// Always true.
+    /// False while this node has no leader. Then a sink that is `starting` may be in any state, and so may
+    /// its tables.
     #[serde(default)]
     pub tracks_tables: bool,
     /// The tables that are stale, and those that a snapshot is reading now.
@@ -75,6 +76,16 @@ pub struct SinkStatus {
     pub fencing_error: Option<String>,
     /// The cause of its latest dead letter, until that is acknowledged.
     pub dead_letter: Option<String>,
+}
+
+impl SinkStatus {
+    /// Returns its state for people.
+    pub fn state_text(&self) -> &'static str {
+        match self.state {
+            SinkState::Starting if !self.tracks_tables => "unknown",
+            state => state.as_str(),
+        }
+    }
 }
 
 /// What the node that runs a sink reports about it. Counts restart when another node takes over.

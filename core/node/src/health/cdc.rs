@@ -29,7 +29,11 @@ impl CdcHealth {
         }
     }
 
-    pub(crate) fn query_server(&self, applied: &Applied) -> Option<QueryServerStatus> {
+    pub(crate) fn query_server(
+        &self,
+        applied: &Applied,
+        has_leader: bool,
+    ) -> Option<QueryServerStatus> {
         let (user, follows_source) = match applied.catalog.cdc.query_server.as_ref()? {
             QueryServer::Fixed(server) => (server.user.clone(), false),
             QueryServer::Source { user, .. } => (user.clone(), true),
@@ -42,18 +46,20 @@ impl CdcHealth {
             address,
             user,
             follows_source,
-            health: self.query_server.clone(),
+            health: self.query_server.clone().filter(|_| has_leader),
         })
     }
 
-    pub(crate) fn sinks(&self, applied: &Applied) -> Vec<SinkStatus> {
+    /// Without a leader, the reports are outdated, and so may be the stale marks.
+    pub(crate) fn sinks(&self, applied: &Applied, has_leader: bool) -> Vec<SinkStatus> {
         let all = applied.catalog.cdc.sinks.iter().map(|(name, sink)| {
-            let mut report = self.sinks.get(name).cloned().unwrap_or_default();
+            let reported = self.sinks.get(name).filter(|_| has_leader);
+            let mut report = reported.cloned().unwrap_or_default();
             let state = match () {
                 () if sink.is_paused => SinkState::Paused,
                 () if sink.failure.is_some() => SinkState::Stopped,
                 () if report.error.is_some() => SinkState::Retrying,
-                () if sink.holder.is_some() && self.sinks.contains_key(name) => SinkState::Running,
+                () if sink.holder.is_some() && reported.is_some() => SinkState::Running,
                 () => SinkState::Starting,
             };
             if !sink.should_run() {
@@ -85,11 +91,11 @@ impl CdcHealth {
                 node: sink
                     .holder
                     .map(|(node, _)| node.0)
-                    .filter(|_| sink.should_run()),
+                    .filter(|_| sink.should_run() && has_leader),
                 lag_transactions: applied.transactions().saturating_sub(stored),
                 report,
                 tables,
-                tracks_tables: true,
+                tracks_tables: has_leader,
                 snapshot_error: delivery.and_then(|delivery| delivery.snapshot_error.clone()),
                 fencing_error: delivery.and_then(|delivery| delivery.fencing.error().cloned()),
                 dead_letter: delivery.and_then(|delivery| delivery.dead_letter.clone()),
@@ -100,7 +106,7 @@ impl CdcHealth {
 
     /// Returns the kind, the subject and the text of each alert.
     pub(crate) fn alerts(&self, applied: &Applied) -> Vec<(Kind, String, String)> {
-        let of_sinks = self.sinks(applied).into_iter().filter_map(|sink| {
+        let of_sinks = self.sinks(applied, true).into_iter().filter_map(|sink| {
             let (kind, verb) = match sink.state {
                 SinkState::Retrying => (Kind::SinkStalled, "cannot deliver"),
                 SinkState::Stopped => (Kind::SinkStopped, "has stopped"),
@@ -109,7 +115,7 @@ impl CdcHealth {
             let text = format!("Sink '{}' {verb}: {}", sink.name, sink.report.error?);
             Some((kind, sink.name, text))
         });
-        let of_server = self.query_server(applied).and_then(|server| {
+        let of_server = self.query_server(applied, true).and_then(|server| {
             let QueryServerHealth { error, lag_ms, .. } = server.health?;
             let lag = (lag_ms > LAG_MS_MAX)
                 .then(|| format!("The query server lags by {} s", lag_ms / 1_000));
@@ -176,4 +182,42 @@ fn stale_text(delivery: &Delivery) -> Option<String> {
         1 => format!("{text}. One more table is stale"),
         others => format!("{text}. {others} more tables are stale"),
     })
+}
+
+#[test]
+fn sink_is_not_shown_as_running_without_a_leader() {
+    use kingbus_base::sealed::Sealed;
+    use kingbus_base::types::{Index, NodeId};
+    use kingbus_log::state::cdc::{Sink, SinkDefinition};
+
+    let sink = Sink {
+        definition: SinkDefinition {
+            destination: "kafka".to_owned(),
+            settings: Sealed(Vec::new()),
+        },
+        reset: Index(1),
+        epoch: Index(1),
+        holder: Some((NodeId(2), Index(1))),
+        is_paused: false,
+        failure: None,
+    };
+    let mut applied = Applied::default();
+    applied.catalog.cdc.sinks.insert("s".to_owned(), sink);
+    let report = SinkReport {
+        records_per_s: 28,
+        ..SinkReport::default()
+    };
+    let mut health = CdcHealth::default();
+    health.record(CdcReport::Sinks([("s".to_owned(), report)].into()));
+    for (has_leader, expected) in [
+        (true, ("running", Some(2), 28)),
+        (false, ("unknown", None, 0)),
+    ] {
+        let sink = health.sinks(&applied, has_leader).remove(0);
+        assert_eq!(
+            (sink.state_text(), sink.node, sink.report.records_per_s),
+            expected
+        );
+        assert_eq!(sink.tracks_tables, has_leader);
+    }
 }

@@ -46,10 +46,11 @@ pub(crate) struct Reporter<'a> {
 
 impl Reporter<'_> {
     pub(crate) fn status(&self) -> Status {
+        let leader = self.consensus.known_leader(self.node);
         Status {
             node: self.node.config.id.0,
             role: self.membership.role(self.node, self.consensus),
-            leader: self.consensus.known_leader(self.node),
+            leader,
             term: self.consensus.term(),
             commit: self.consensus.commit().0,
             applied: self.node.applied.index.0,
@@ -91,8 +92,11 @@ impl Reporter<'_> {
             disconnected_replicas: self.health.roster.disconnected(),
             consumers: self.consumer_status(),
             schema: self.schema_status(),
-            query_server: self.health.cdc.query_server(&self.node.applied),
-            sinks: self.health.cdc.sinks(&self.node.applied),
+            query_server: self
+                .health
+                .cdc
+                .query_server(&self.node.applied, leader.is_some()),
+            sinks: self.health.cdc.sinks(&self.node.applied, leader.is_some()),
             disk: self.disk_status(),
             retention: self.node.limits(),
             retention_agreed: self.node.applied.catalog.limits.is_some(),

@@ -107,7 +107,10 @@ export function health(status) {
   if (alertsOf(status).some((alert) => alert.urgency === 'warning')) return ['warning', 'Warning'];
   // Alerts are delayed by a few seconds.
   if (status.leader === null) return ['warning', 'No leader'];
-  return sourceOf(status).succession?.operation ? ['active', 'Changing source'] : ['ok', 'Healthy'];
+  if (sourceOf(status).succession?.operation) return ['active', 'Changing source'];
+  const levels = Object.values(status.answers).map((answer) => answer.level);
+  if (levels.includes('critical')) return ['critical', 'Critical'];
+  return levels.includes('warning') ? ['warning', 'Warning'] : ['ok', 'Healthy'];
 }
 
 /** @param {Status} status */

@@ -254,7 +254,7 @@ function consumerCard(consumer) {
  * @returns {Card}
  */
 function sinkCard(sink, status) {
-  const isUnknown = sink.state === 'running' && !cluster.hasLeader(status);
+  const isUnknown = ['starting', 'running'].includes(sink.state) && !cluster.hasLeader(status);
   const isStale = sink.tables.some(({ state }) => state === 'stale');
   return {
     title: sink.name,

@@ -48,7 +48,7 @@ pub(super) fn schema_lines(status: &SchemaStatus) -> Vec<String> {
 
 pub(crate) fn query_server(server: &QueryServerStatus) -> String {
     let health = match &server.health {
-        None => "not checked yet".to_owned(),
+        None => "unknown".to_owned(),
         Some(QueryServerHealth {
             error: Some(text), ..
         }) => text.clone(),
@@ -90,7 +90,7 @@ pub(crate) fn sink(sink: &SinkStatus) -> String {
         "{} to {}: {}{node}, lag {}, {} records/s, tables {}",
         sink.name,
         sink.destination,
-        sink.state,
+        sink.state_text(),
         span(sink.report.lag_ms / 1_000),
         sink.report.records_per_s,
         summarize(&sink.tables, sink.tracks_tables)
@@ -101,7 +101,7 @@ pub(crate) fn sink(sink: &SinkStatus) -> String {
 pub(crate) fn summarize(tables: &[SinkTable], is_tracked: bool) -> &'static str {
     let has = |state| tables.iter().any(|table| table.state == state);
     match (has(TableState::Stale), has(TableState::Reading)) {
-        (false, false) if !is_tracked => "not tracked",
+        (false, false) if !is_tracked => "unknown",
         (false, false) => "live",
         (false, true) => "reading",
         (true, false) => "stale",

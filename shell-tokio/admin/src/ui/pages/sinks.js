@@ -42,11 +42,12 @@ function sinkTable(sinks) {
     ['Name', ({ name, destination }) => [
       h('a', { href: `#/sinks?name=${encodeURIComponent(name)}` }, name), h('div', {}, muted(destination)),
     ], 'name'],
-    ['State', ({ state, report, snapshot_error: snapshotError }) => [
-      stateBadge(state), ' ', message(report.error ?? snapshotError ?? report.warning ?? ''),
+    ['State', ({ state, report, snapshot_error: snapshotError, tracks_tables: isKnown }) => [
+      stateBadge(state === 'starting' && !isKnown ? 'unknown' : state), ' ',
+      message(report.error ?? snapshotError ?? report.warning ?? ''),
     ], 'wide'],
     ['Tables', (sink) =>
-      stateBadge(sink.tables?.at(-1)?.state ?? (sink.tracks_tables ? 'live' : 'not tracked'))],
+      stateBadge(sink.tables?.at(-1)?.state ?? (sink.tracks_tables ? 'live' : 'unknown'))],
     ['Lag', ({ lag_transactions: behind, report }) =>
       [h('div', {}, count(behind, 'transaction')), muted(duration(report.lag_ms / 1000))], 'number'],
     ['Records/s', ({ report }) => number(report.records_per_s), 'number'],
