@@ -14,6 +14,9 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use kingbus_binlog::scn::Scn;
 use serde::{Deserialize, Serialize};
 
+/// Starts the comment of a server-sent event stream that reports a change which its lines cannot show.
+pub const OMISSION_PREFIX: &str = "incomplete: ";
+
 /// The first byte of encoded progress. Consumers store positions, so its format is frozen.
 const FORMAT: u8 = 1;
 

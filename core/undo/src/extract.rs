@@ -16,9 +16,9 @@ use kingbus_schema::{Name, tool_tables};
 
 use super::{Detail, Obstacle, Operation, Scope};
 use crate::line::{Class, Flags, LoggedCascade, LoggedTable, Note, NoteKind, Type};
+use crate::repeats::Repeats;
 use crate::scan::{
-    changes_no_data, drops_database, is_drop_database, is_tool_table, put_tagged, shortened,
-    starts_with_any,
+    changes_no_data, drops_database, is_drop_database, put_tagged, shortened, starts_with_any,
 };
 
 /// Bounds the tables of one undo, and the cache of them.
@@ -78,6 +78,7 @@ pub(crate) struct Extractor {
     statement_target: Option<Name>,
     /// Whether the transaction's DDL names tables that no earlier state has.
     adds_names: bool,
+    repeats: Repeats,
 }
 
 impl Extractor {
@@ -97,6 +98,7 @@ impl Extractor {
             last_table: (0, false),
             statement_target: None,
             adds_names: false,
+            repeats: Repeats::default(),
         }
     }
 
@@ -136,14 +138,19 @@ impl Extractor {
         self.is_wanted && !transaction.is_of_other(self.scope.connection)
     }
 
+    fn is_tool_table<'a>(&self, name: &Name, columns: impl Iterator<Item = &'a str>) -> bool {
+        !self.scope.has_tool_tables
+            && tool_tables::is_proven(name, columns, self.scope.history.as_deref())
+    }
+
     /// Whether the rows of a table are left out.
     fn omits(&mut self, out: &mut Vec<u8>, of: &Transaction, selected: &SelectedTable) -> bool {
         if self.last_table.0 != selected.serial {
             let table = &selected.logged;
-            let omits = !self.scope.has_tool_tables && is_tool_table(table);
+            let name = (table.database.clone(), table.name.clone());
+            let omits = self.is_tool_table(&name, table.columns.iter().map(|column| &*column.name));
             self.last_table = (selected.serial, omits);
             if omits {
-                let name = (table.database.clone(), table.name.clone());
                 self.note(out, of, NoteKind::Omitted, name);
             }
         }
@@ -202,6 +209,7 @@ impl Extractor {
         }
         out.push(b'\n');
         self.has_rows = true;
+        self.repeats.select(table, before, after);
         Ok(())
     }
 
@@ -307,7 +315,7 @@ impl Scanner for Extractor {
     }
 
     fn wants_rows(&self) -> bool {
-        self.is_wanted
+        self.is_wanted || !self.repeats.is_empty()
     }
 
     fn flags(&mut self, flags: u16) {
@@ -325,6 +333,11 @@ impl Scanner for Extractor {
         before: &[Cell<'_>],
         after: &[Cell<'_>],
     ) {
+        if !self.wants(of) {
+            return self
+                .repeats
+                .observe(table.visible(), [before, after], || of.gtid_text());
+        }
         let (operation, tag) = match (before, after) {
             ([], _) => (Operation::Insert, b'I'),
             (_, []) => (Operation::Delete, b'D'),
@@ -332,7 +345,7 @@ impl Scanner for Extractor {
         };
         let operations = &self.scope.operations;
         let has_operation = operations.is_empty() || operations.contains(&operation);
-        if !has_operation || !self.wants(of) || self.omits(out, of, table) {
+        if !has_operation || self.omits(out, of, table) {
             return;
         }
         if self.scope.connection != of.connection && self.scope.connection.is_some() {
@@ -383,7 +396,7 @@ impl Scanner for Extractor {
                 (database.to_owned(), String::new()),
             );
         } else if let Some(name) = named.or(target) {
-            if !self.scope.has_tool_tables && tool_tables::contains(&name, [].into_iter()) {
+            if self.is_tool_table(&name, [].into_iter()) {
                 return self.note(out, of, NoteKind::Omitted, name);
             } else if !self.adds_names {
                 self.note(out, of, NoteKind::Lost, name);
@@ -437,6 +450,13 @@ impl Scanner for Extractor {
     fn finish(&mut self, out: &mut Vec<u8>) {
         if let Some(at) = self.matched.iter().position(|matched| !matched) {
             put_tagged(out, b'K', &self.scope.keys[at].text());
+        }
+        for ((database, table), gtid) in self.repeats.reversed() {
+            put_tagged(
+                out,
+                b'O',
+                &(Obstacle::Repeats, format!("{gtid}: {database}.{table}")),
+            );
         }
         put_tagged(out, b'E', &self.scope.range);
     }

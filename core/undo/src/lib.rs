@@ -17,16 +17,19 @@ mod facts;
 mod line;
 mod order;
 mod plan;
+mod repeats;
 pub mod scan;
 mod script;
 mod server;
 
 use std::str::FromStr;
+use std::sync::Arc;
 
 use kingbus_api::input::named;
 use kingbus_base::invalid::InvalidValue;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_rows::key::RowKey;
+use kingbus_schema::History;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::extract::Extractor;
@@ -51,6 +54,8 @@ pub struct Scope {
     pub connection: Option<u32>,
     /// Whether the tables of checksum, heartbeat and schema change tools count.
     pub has_tool_tables: bool,
+    /// Says whether the original of a shadow table exists.
+    pub history: Option<Arc<History>>,
     pub detail: Detail,
 }
 
@@ -104,6 +109,7 @@ pub enum Obstacle {
     Differences,
     OtherServer,
     ReadOnly,
+    Repeats,
 }
 
 impl Options {
@@ -113,7 +119,7 @@ impl Options {
 }
 
 impl Obstacle {
-    const NAMES: [(&str, Obstacle); 9] = [
+    const NAMES: [(&str, Obstacle); 10] = [
         ("ddl", Obstacle::Ddl),
         ("statements", Obstacle::Statements),
         ("unreadable", Obstacle::Unreadable),
@@ -123,6 +129,7 @@ impl Obstacle {
         ("differences", Obstacle::Differences),
         ("other-server", Obstacle::OtherServer),
         ("read-only", Obstacle::ReadOnly),
+        ("repeats", Obstacle::Repeats),
     ];
 
     fn name(self) -> &'static str {

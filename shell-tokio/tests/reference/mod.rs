@@ -21,7 +21,7 @@ const EXIT_CODES: &str = "
 | 0 | Success. For `kingbus serve`, a clean shutdown on SIGTERM or SIGINT |
 | 1 | Failure. Standard error gives the cause and the remedy |
 | 2 | Invalid command line |
-| 3 | `failover`, `history`, `recover`, `settings apply`, `source set` or `streams add` was incomplete |
+| 3 | The command has run, but its result is incomplete or uncertain. Standard error says how |
 
 `kingbus status --check` exits with 1 if there is a critical alert or a warning, and with 2 if the node is
 unreachable. `kingbus doctor` exits with 1 if a check fails, and likewise with 2.

@@ -90,7 +90,7 @@ fn prints_each_row_once_across_failing_nodes_and_a_restart() {
     consumer.kill();
     let printed = fs::read_to_string(&output).expect("the output");
     assert!(ids(&printed).into_iter().eq(1..=5_001));
-    assert!(printed.contains("warning: the truncate of d.t"));
+    assert!(printed.contains("incomplete: the truncate of d.t"));
 
     // The saved position is between the two phases of the XA transaction.
     source.run(&["XA COMMIT 'x'"]);
@@ -102,6 +102,6 @@ fn prints_each_row_once_across_failing_nodes_and_a_restart() {
             &[&arguments[..], &["--until", "latest"], more].concat(),
         ))
     };
-    assert_eq!([rest(&["--save=false"]), rest(&[])], [[5_002]; 2]);
+    assert_eq!([rest(&["--save=false"]), rest(&["--save"])], [[5_002]; 2]);
     wait_saved(&cluster);
 }

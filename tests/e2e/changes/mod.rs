@@ -152,13 +152,13 @@ fn consumer_ends_with_the_rows_of_the_source_whatever_dies_meanwhile() {
         .source
         .run(&["DELETE FROM load_.rows_ WHERE number = 1199"]);
     stage.cluster.wait_executed(&stage.source.executed());
-    let rest = changes(&stage, 2, &["--consumer", "cache"]);
+    let rest = changes(&stage, 2, &["--consumer", "cache", "--save"]);
     assert_eq!(rows_of(&rest), ["delete"]);
     let (text, done) = stage.cluster.nodes[0].command(&["consumers", "list"], None);
     assert!(done && text.contains("cache"), "{text}");
     let (text, done) = node.command(&["consumers", "remove", "cache"], None);
     assert!(done, "{text}");
-    let (text, done) = node.command(&["changes", "--consumer", "cache"], None);
+    let (text, done) = node.command(&["changes", "--consumer", "cache", "--save"], None);
     assert!(!done && text.contains("PUT /v1/consumers/cache"), "{text}");
 }
 

@@ -104,7 +104,7 @@ fn equal_rows_survive_concurrent_writes(stage: &Stage) {
     ]);
     let arguments = [
         &SNAPSHOT[..],
-        &["k.bag", "--consumer=c", "--snapshot-rate=4000"],
+        &["k.bag", "--consumer=c", "--save", "--snapshot-rate=4000"],
     ]
     .concat();
     let node = stage.node();

@@ -84,6 +84,7 @@ fn copy_survives_kills_and_a_failover(version: Version) {
         "--snapshot",
         "--consumer",
         "copy",
+        "--save",
         "--tables",
         "k.*",
         "--admin",
@@ -209,6 +210,7 @@ fn consumer_adds_and_rereads_tables_and_follows_ddl() {
         "changes",
         "--consumer",
         "c",
+        "--save",
         "--tables",
         "k.none",
         "--until",
@@ -220,7 +222,8 @@ fn consumer_adds_and_rereads_tables_and_follows_ddl() {
     );
 
     node.succeeds(&["consumers", "snapshot", "c", "--tables", "k.n"]);
-    let resume = ["changes", "--consumer=c", "--until=latest"];
+    let resume = ["changes", "--consumer=c", "--save", "--until=latest"];
+    node.refuses(&["changes", "--consumer=c"], "A pipe cannot confirm");
     node.refuses(&[&resume[..], &["--tables=!k.n"]].concat(), "excludes k.n");
     stage.run(&[
         "XA START 'x'",
@@ -252,7 +255,8 @@ fn xa_transaction_that_spans_a_position_arrives() {
         "XA PREPARE 'x'",
     ]);
     let node = stage.node();
-    let first = lines(&node.succeeds(&[&SNAPSHOT[..], &["k.t", "--consumer", "c"]].concat()));
+    let first =
+        lines(&node.succeeds(&[&SNAPSHOT[..], &["k.t", "--consumer=c", "--save"]].concat()));
     let position = first
         .iter()
         .rev()
@@ -260,7 +264,7 @@ fn xa_transaction_that_spans_a_position_arrives() {
         .expect("a position");
     stage.run(&["XA COMMIT 'x'"]);
     let resume = ["changes", "--until", "latest"];
-    for start in [["--after", position], ["--consumer", "c"]] {
+    for start in [["--after", position], ["--consumer=c", "--save"]] {
         let rest = node.succeeds(&[&resume[..], &start].concat());
         assert!(rest.contains(r#""after":{"id":1}"#), "{rest}");
     }

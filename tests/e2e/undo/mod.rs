@@ -170,9 +170,9 @@ fn later_changes_survive_and_obstacles_are_named() {
         "the key \"99\"",
     );
     node.refuses(&["history", "d.t", "one"], "takes a number");
-    assert!(
-        node.succeeds(&["history", "d.t", "1", "--as-of=latest"])
-            .contains("partial row image")
+    node.refuses(
+        &["history", "d.t", "1", "--as-of=latest"],
+        "partial row image",
     );
     let update = stage.run(&["UPDATE d.t SET b = 3"]);
     stage.run(&["CREATE TRIGGER d.audit AFTER UPDATE ON d.t FOR EACH ROW SET @fired = 1"]);
@@ -226,15 +226,18 @@ fn newer_child_row_is_a_conflict(stage: &Stage) {
     let child = || {
         stage
             .node()
-            .succeeds(&["history", "d.tree", "0.5", "--as-of=latest"])
+            .command(&["history", "d.tree", "0.5", "--as-of=latest"], None)
     };
+    let (text, is_certain) = child();
     assert_eq!(
-        child().contains("unlogged cascade"),
-        stage.source.version() < Version::V9_6
+        is_certain,
+        stage.source.version() >= Version::V9_6,
+        "{text}"
     );
+    assert_eq!(text.contains("unlogged cascade"), !is_certain, "{text}");
     assert_eq!(undo(stage, &["--since", &parent]), "");
     stage.run(&["INSERT INTO d.tree VALUES (0.5, NULL)", "DROP TABLE d.tree"]);
-    assert!(child().contains("did not exist"));
+    assert!(child().0.contains("did not exist"));
 }
 
 fn apply_resumes_after_a_lost_commit_and_a_conflict(stage: &Stage) {

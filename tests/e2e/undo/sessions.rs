@@ -292,6 +292,8 @@ fn tables_without_a_key_are_not_scanned_for_each_row(stage: &Stage) {
         "ALTER TABLE d.keyless MODIFY n DECIMAL(3,1)",
     ]);
     let (output, _) = apply(stage, stage.source.port(), &[&mistake]);
+    assert!(output.contains("already reversed"), "{output}");
+    let (output, _) = apply(stage, stage.source.port(), &[&mistake, "--ignore=repeats"]);
     assert!(output.contains("Difference: d.keyless"), "{output}");
 }
 
@@ -308,10 +310,7 @@ fn stale_binlog_is_named(stage: &Stage) {
     node.succeeds(&["source", "pause"]);
     node.wait_output(&["status"], "paused");
     stage.source.run(&["DELETE FROM d.t"]);
-    for command in commands {
-        assert!(
-            node.succeeds(&command)
-                .contains("1 transaction(s) behind the source")
-        );
-    }
+    let lag = "1 transaction(s) behind the source";
+    assert!(node.succeeds(&commands[0]).contains(lag));
+    node.refuses(&commands[1], lag);
 }

@@ -223,15 +223,7 @@ impl Lines {
         if self.recorder.is_some() {
             self.record_boundary(Vec::new());
         }
-        if let Some(what) = self.omission.take() {
-            let scn = self.transaction.scn;
-            self.comment(
-                out,
-                &format!(
-                    "the {what} in transaction {scn} is not in the output, so a copy may be stale"
-                ),
-            );
-        }
+        self.report_omission(out);
     }
 
     /// Writes a row change, or reports that a value is malformed.
@@ -350,9 +342,6 @@ impl Lines {
 
     /// Writes a line of the transaction that concerns no particular table.
     pub(crate) fn put(&mut self, out: &mut Vec<u8>, op: Op, database: &str, text: Option<&str>) {
-        if op == Op::Statement {
-            self.note_omission("statement-format write");
-        }
         self.notice(out, &Notice::new(op, database, text));
     }
 
@@ -385,13 +374,6 @@ impl Lines {
         self.put_head(out, (notice.database, notice.table));
         self.put_operation(out, notice.op.name());
         notice.put(out, self.format);
-    }
-
-    /// Takes note of a change without row events, for a consumer of only rows.
-    pub(crate) fn note_omission(&mut self, what: &str) {
-        if self.rows_only && !self.transaction.is_of_other(self.connection) {
-            self.omission.get_or_insert_with(|| what.to_owned());
-        }
     }
 
     /// Writes a rollback to a savepoint: only the first `kept` lines remain valid.

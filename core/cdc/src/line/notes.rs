@@ -1,7 +1,7 @@
 //! Writes the lines between transactions: heartbeats, warnings, the state of a snapshot, and errors.
 
 use kingbus_api::refusal::Refusal;
-use kingbus_api::stream_position::Cursor;
+use kingbus_api::stream_position::{Cursor, OMISSION_PREFIX};
 use kingbus_rows::text::{put_escaped, put_number, put_string, put_unsigned};
 use kingbus_schema::Name;
 
@@ -115,6 +115,35 @@ impl Lines {
             out.extend_from_slice(b":\n\n");
         } else if self.is_open() || !self.rows_only {
             out.push(b' ');
+        }
+    }
+
+    /// Whether a statement-format write would leave no trace in the output. A sink has stale marks for it.
+    pub(crate) fn would_hide_statement(&self) -> bool {
+        self.rows_only
+            && self.recorder.is_none()
+            && self.scanner.is_none()
+            && !self.transaction.is_of_other(self.connection)
+    }
+
+    /// Takes note of a change without row events, for a consumer of only rows.
+    pub(crate) fn note_omission(&mut self, what: &str) {
+        if self.rows_only && !self.transaction.is_of_other(self.connection) {
+            self.omission.get_or_insert_with(|| what.to_owned());
+        }
+    }
+
+    #[inline]
+    pub(super) fn report_omission(&mut self, out: &mut Vec<u8>) {
+        if let Some(what) = self.omission.take() {
+            let scn = self.transaction.scn;
+            self.comment(
+                out,
+                &format!(
+                    "{OMISSION_PREFIX}the {what} in transaction {scn} is not in the output, so a copy may \
+                     be stale"
+                ),
+            );
         }
     }
 

@@ -12,6 +12,9 @@ use crate::statement::{StatementKind, accessed_databases, classify};
 /// How many of a transaction's most recent savepoints are tracked.
 const SAVEPOINTS_MAX: usize = 1_024;
 
+const STATEMENT_HAS_NO_ROWS: &str = "a statement-format write logs no rows, so any table may have changed. \
+    Set binlog_format = ROW for all sessions";
+
 impl Decoder {
     pub(super) fn query(
         &mut self,
@@ -59,6 +62,9 @@ impl Decoder {
                 let target = self.only_target(&statement);
                 match target.as_ref().filter(|name| self.is_bookkeeping(name)) {
                     Some(table) => self.report_tool_statement(table.clone()),
+                    None if self.lines.would_hide_statement() => {
+                        self.lines.unreadable(out, None, STATEMENT_HAS_NO_ROWS)?;
+                    }
                     None => self.report_statement(accessed_databases(query)),
                 }
                 self.put_statement(&statement, target, out);
@@ -96,7 +102,10 @@ impl Decoder {
     }
 
     fn only_target(&self, statement: &Statement<'_>) -> Option<Name> {
-        if self.lines.scanner.is_none() && self.unlogged.is_none() {
+        if self.lines.scanner.is_none()
+            && self.unlogged.is_none()
+            && !self.lines.would_hide_statement()
+        {
             return None;
         }
         let name = target::only(statement)?;
@@ -111,7 +120,7 @@ impl Decoder {
     fn is_tool_table(&self, name: &Name) -> bool {
         let filter = &self.tables.scope.filter;
         filter.single_table().as_ref() != Some(name)
-            && tool_tables::contains(name, self.columns(name))
+            && tool_tables::is_proven(name, self.columns(name), self.schema.history())
     }
 
     fn is_bookkeeping(&self, name: &Name) -> bool {

@@ -190,9 +190,28 @@ fn stream_of_only_rows_mentions_a_truncate_in_a_comment() {
         )
         .expect("readable");
     assert!(
-        events.starts_with(": the truncate of d.t in transaction 3"),
+        events.starts_with(": incomplete: the truncate of d.t in transaction 3"),
         "{events}"
     );
+}
+
+#[test]
+fn stream_of_only_rows_stops_at_a_statement_format_write() {
+    let store = Store::new(&["CREATE TABLE t (n INT)", "UPDATE t SET n = 2"].map(query));
+    let rows = StreamOptions {
+        rows_only: true,
+        ..tables("d.t")
+    };
+    let error = store.read(0, rows.clone()).expect_err("it has no rows");
+    assert!(
+        format!("{error:?}").contains("statement-format write"),
+        "{error:?}"
+    );
+    let tolerant = StreamOptions {
+        tolerant: true,
+        ..rows
+    };
+    assert_eq!(summary(&store.lines(0, tolerant), &["/op"]), ["unreadable"]);
 }
 
 #[test]

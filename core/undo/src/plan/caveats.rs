@@ -114,6 +114,10 @@ fn heading(obstacle: Obstacle) -> &'static str {
              they maintain, with --tables '!DATABASE.TABLE'"
         }
         Obstacle::ChangedTables => "Table definitions changed after these transactions",
+        Obstacle::Repeats => {
+            "Later transactions have already reversed these changes. The table has no key, so they would be \
+             reversed twice"
+        }
         // Only the SQL finds these.
         Obstacle::Differences | Obstacle::OtherServer | Obstacle::ReadOnly => obstacle.name(),
     }

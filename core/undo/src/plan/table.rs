@@ -280,7 +280,7 @@ impl Table {
             ),
             (
                 !self.has_key() && self.usage.deletes > 0,
-                "there is no primary key, so a second run would insert the rows again.",
+                "there is no primary key, so a second run of the SQL would insert the rows again.",
             ),
             (
                 self.columns.iter().any(|column| column.role == Role::Added),

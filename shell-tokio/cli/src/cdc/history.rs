@@ -67,8 +67,8 @@ impl HistoryArgs {
             table: self.table,
             key: self.key,
             since: self.since,
-            until: self.until,
-            as_of: self.as_of,
+            until: self.until.clone(),
+            as_of: self.as_of.clone(),
             connection: self.connection,
             scan: self.scan,
         });
@@ -80,8 +80,12 @@ impl HistoryArgs {
         })?;
         let history: RowHistory =
             serde_json::from_slice(&body).context("cannot parse the response")?;
-        if let Some(stale) = &history.stale {
-            note(&format!("warning: {}", printable(stale)));
+        let end = self.as_of.as_deref().or(self.until.as_deref());
+        let doubt = doubt(&history, end.is_some_and(|end| end != "latest"));
+        if let Some(stale) = history.stale.as_deref().map(printable)
+            && doubt.as_deref() != Some(&stale)
+        {
+            note(&format!("warning: {stale}"));
         }
         if history.unrelated_statements > 0 {
             note(&unrelated(history.unrelated_statements));
@@ -93,20 +97,13 @@ impl HistoryArgs {
             by.unwrap_or_default(),
             history.first_scn
         );
-        let is_listing = history.as_of.is_none();
         let shown = match history.as_of {
             _ if is_json() => show(&format!("{}\n", String::from_utf8_lossy(&body))),
             Some(RowState { exists: None, .. }) => Err(anyhow!(
                 "The searched binlog does not show the row at that time. \
                  If it has not changed since, read it from the table."
             )),
-            Some(RowState { row, uncertain, .. }) => {
-                if uncertain {
-                    note(
-                        "warning: the row may have differed, because of DDL, a statement-format write, \
-                         a partial row image or an unlogged cascade",
-                    );
-                }
+            Some(RowState { row, .. }) => {
                 let line =
                     |(name, value)| printable(&format!("{name} = {value}")).into_owned() + "\n";
                 show(
@@ -124,16 +121,30 @@ impl HistoryArgs {
                 }
             }
         };
-        if history.truncated {
-            let text =
-                "The history is too long, and some of it is left out. Narrow it with --until.";
-            if is_listing {
-                shown?;
-                bail!(Incomplete(text.to_owned()));
-            }
-            note(&format!("warning: {text}"));
+        shown?;
+        match doubt {
+            Some(text) => bail!(Incomplete(text)),
+            None => Ok(()),
         }
-        shown
+    }
+}
+
+/// Says why a history may be incomplete or outdated.
+fn doubt(history: &RowHistory, has_end: bool) -> Option<String> {
+    if history.truncated {
+        return Some(
+            "The history is too long, and some of it is left out. Narrow it with --until."
+                .to_owned(),
+        );
+    }
+    match &history.as_of {
+        Some(state) if state.uncertain => Some(
+            "The row may have differed, because of DDL, a statement-format write, a partial row image or an \
+             unlogged cascade."
+                .to_owned(),
+        ),
+        _ if has_end => None,
+        _ => history.stale.as_deref().map(|text| printable(text).into_owned()),
     }
 }
 

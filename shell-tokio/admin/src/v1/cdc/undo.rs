@@ -200,6 +200,7 @@ async fn scan(
         detail,
         connection: query.connection,
         has_tool_tables: filter.single_table().is_some(),
+        history: streams.tracker.current(&streams.node).await?,
         ..transactions(query, streams).await?
     };
     let (first, until) = (

@@ -7,6 +7,7 @@ mod printer;
 use std::fs::File;
 use std::io::{self, BufWriter, ErrorKind, IsTerminal};
 use std::os::fd::AsFd;
+use std::os::unix::fs::FileTypeExt as _;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
@@ -25,6 +26,7 @@ use self::printer::Printer;
 use crate::booleans::BooleanArg as _;
 use crate::client::node_args::NodeArgs;
 use crate::client::{Client, ClientError, note};
+use crate::terminal::output::Incomplete;
 use crate::terminal::progress;
 
 /// How long several nodes are tried, unless `--retry` is given.
@@ -49,7 +51,7 @@ pub(crate) struct ChangesArgs {
     /// or --snapshot
     #[arg(long, value_name = "NAME")]
     consumer: Option<String>,
-    /// Store the consumer's position [default: true]
+    /// Store the consumer's position [default: true, but it must be given if the output is a pipe]
     #[arg(long, boolean(), requires = "consumer")]
     save: Option<bool>,
     /// Stop after an SCN or GTID, before a time or FILE:OFFSET, or at latest [default: never]
@@ -89,7 +91,7 @@ pub(crate) struct ChangesArgs {
     /// snapshot, or if only rows are printed]
     #[arg(long, value_name = "WHEN")]
     xa: Option<String>,
-    /// Print an `unreadable` line for a change that cannot be decoded, instead of stopping
+    /// Print an `unreadable` line for a change that cannot be decoded or has no rows, instead of stopping
     #[arg(long)]
     skip_errors: bool,
     /// How long to try to reconnect [default: 5m if --admin lists several nodes, otherwise 0]
@@ -107,6 +109,14 @@ impl ChangesArgs {
         };
         let stdout = io::stdout().as_fd().try_clone_to_owned();
         let stdout = File::from(stdout.context("cannot open standard output")?);
+        let kind = stdout.metadata()?.file_type();
+        if self.consumer.is_some() && self.save.is_none() && (kind.is_fifo() || kind.is_socket()) {
+            bail!(
+                "A pipe cannot confirm what its reader has processed, so a saved position would skip the \
+                 rest if that program fails. Use --save=false, and have the program store its position with \
+                 `kingbus consumers set`. To accept that loss, use --save=true."
+            );
+        }
         let mut consumer = Consumer {
             args: self,
             printer: Printer::new(BufWriter::with_capacity(64 << 10, &stdout)),
@@ -115,6 +125,11 @@ impl ChangesArgs {
             shown: None,
         };
         match consumer.run(&nodes, retry) {
+            Ok(()) if consumer.printer.has_omissions() && !self.skip_errors => bail!(Incomplete(
+                "Rows were removed or replaced without row changes, so the output is incomplete. \
+                 --lines all also prints those statements."
+                    .to_owned()
+            )),
             Ok(()) => Ok(()),
             // The reader has had enough.
             Err(Failure::Output(error)) if error.kind() == ErrorKind::BrokenPipe => Ok(()),

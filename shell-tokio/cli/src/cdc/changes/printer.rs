@@ -3,7 +3,7 @@
 use std::io::{self, BufRead, Write};
 
 use kingbus_api::refusal::{ErrorCode, Refusal};
-use kingbus_api::stream_position::StreamPosition;
+use kingbus_api::stream_position::{OMISSION_PREFIX, StreamPosition};
 use kingbus_binlog::scn::Scn;
 use kingbus_cdc::resume::LinePosition;
 use serde::Deserialize;
@@ -28,6 +28,7 @@ pub(super) struct Printer<W> {
     /// The line that ended this connection's stream.
     error: Vec<u8>,
     warning: Vec<u8>,
+    has_omissions: bool,
 }
 
 #[derive(Deserialize)]
@@ -51,11 +52,17 @@ impl<W: Write> Printer<W> {
             unfinished: Vec::new(),
             error: Vec::new(),
             warning: Vec::new(),
+            has_omissions: false,
         }
     }
 
     pub(super) fn events(&self) -> u64 {
         self.events
+    }
+
+    /// Whether the node has reported a change that the format cannot show.
+    pub(super) fn has_omissions(&self) -> bool {
+        self.has_omissions
     }
 
     /// Returns the position after the last transaction or chunk whose lines have all been written.
@@ -133,6 +140,7 @@ impl<W: Write> Printer<W> {
                 "warning: {}",
                 String::from_utf8_lossy(text).trim_end()
             ));
+            self.has_omissions |= text.starts_with(OMISSION_PREFIX.as_bytes());
             self.warning = text.to_vec();
         }
         let id = rest.strip_prefix(b"id: ").or(first.strip_prefix(b"id: "));

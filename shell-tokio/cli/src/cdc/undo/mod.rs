@@ -71,7 +71,7 @@ pub(crate) struct UndoArgs {
     #[arg(long, value_name = "LIST", value_delimiter = ',', value_parser = ColumnName::from_str)]
     exempt_columns: Vec<ColumnName>,
     /// Go ahead despite these: ddl, statements, unreadable, cascades, triggers, changed-tables, differences,
-    /// other-server, read-only
+    /// other-server, read-only, repeats
     #[arg(long, value_name = "LIST", value_delimiter = ',', value_parser = Obstacle::from_str)]
     ignore: Vec<Obstacle>,
     /// The application's time zone, for generated columns, triggers and altered columns [default: the
@@ -228,9 +228,12 @@ impl UndoArgs {
             drop((planner, spool));
             (planner, spool) = scan(client, server, &request)?;
         }
+        let mut ignored = self.ignore.clone();
+        // The rows that a resumed run has restored are its own.
+        ignored.extend(range.map(|_| Obstacle::Repeats));
         let options = Options {
             on_conflict: self.on_conflict,
-            ignored: self.ignore.clone(),
+            ignored,
             time_zone: self.time_zone.clone(),
             exempt_columns: self.exempt_columns.clone(),
             commits_each_change: self.server.batch_size.get() == 1,
