@@ -1,9 +1,14 @@
 //! Combines the column rules of a request and a token, and keeps them in step with renames.
 
+use std::sync::Arc;
+
 use kingbus_api::schema::TableDescription;
+use kingbus_base::sql::Token;
 use kingbus_rows::table_map::{Column, Table};
 use kingbus_schema::filter::{TableRules, Treatment};
-use kingbus_schema::{Ddl, Definition, Name, Renames, SchemaFollower, Selection};
+use kingbus_schema::{
+    Ddl, Definition, History, Name, Renames, SchemaFollower, Selection, Statement, fold_case,
+};
 
 use crate::error::TableError;
 use crate::table_cache::Scope;
@@ -15,6 +20,16 @@ pub(crate) struct SeenRenames {
     schema_revision: Option<u64>,
     /// Without a history, renames from before the start of the stream are unknown.
     lacks_history: bool,
+    history: Option<Arc<History>>,
+}
+
+impl SeenRenames {
+    pub(crate) fn new(renames: &Renames) -> SeenRenames {
+        SeenRenames {
+            renames: renames.clone(),
+            ..SeenRenames::default()
+        }
+    }
 }
 
 /// A sink's column rules, with the renames that its stream knows of. The default is no rules.
@@ -22,11 +37,19 @@ pub(crate) struct SeenRenames {
 pub struct ColumnRules {
     selection: Box<Selection>,
     lacks_history: bool,
+    history: Option<Arc<History>>,
 }
 
 impl ColumnRules {
     pub fn of(&self, table: &Name) -> Option<TableRules> {
-        let mut rules = self.selection.table_rules(table)?;
+        let definition = self
+            .history
+            .as_ref()
+            .and_then(|history| history.last_definition(table, u64::MAX));
+        let columns = definition.map(|(_, known)| {
+            Vec::from_iter(known.columns.iter().map(|column| fold_case(&column.name)))
+        });
+        let mut rules = self.selection.table_rules(table, columns.as_deref())?;
         rules.may_hide_renamed |= self.lacks_history;
         Some(rules)
     }
@@ -38,6 +61,7 @@ impl Scope {
         (self.is_sink && self.filter.has_column_rules()).then(|| ColumnRules {
             selection: Box::new(self.filter.clone()),
             lacks_history: self.seen.lacks_history,
+            history: self.seen.history.clone(),
         })
     }
 
@@ -45,8 +69,38 @@ impl Scope {
         *self.treatment(name, column) != Treatment::Exclude
     }
 
-    /// Whether any column rule applies to a table.
-    pub(crate) fn may_exclude_columns(&self, (database, table): &Name) -> bool {
+    /// Whether any column rule may apply to a table.
+    pub(crate) fn may_exclude_columns(&self, name: &Name) -> bool {
+        self.has_rules_for(name)
+            || self.filter.may_inherit_by_name(name)
+            || self.privileges.may_inherit_by_name(name)
+    }
+
+    /// Whether the text of DDL on a table cannot reveal anything that is hidden.
+    pub(crate) fn may_read_ddl(&self, name: &Name, statement: &Statement<'_>) -> bool {
+        let is_hidden = |token: Token<'_>| match &token {
+            Token::Name(word) => *self.treatment(name, word) != Treatment::Include,
+            Token::Word(word) => *self.treatment(name, word) != Treatment::Include,
+            _ => false,
+        };
+        self.privileges.permits(&name.0, &name.1)
+            && self.check_table(name).is_ok()
+            && !self.has_rules_for(name)
+            && !(self.may_exclude_columns(name) && statement.scan().any(is_hidden))
+    }
+
+    /// Fails if a sink's table is an excluded one under another name. It may also be wanted, so leaving it
+    /// out could lose rows.
+    pub(crate) fn check_table(&self, name: &Name) -> Result<(), TableError> {
+        if self.is_sink
+            && let Some(excluded) = self.filter.excluded_relative(name)
+        {
+            return Err(TableError::relative_of_excluded(name, &excluded));
+        }
+        Ok(())
+    }
+
+    fn has_rules_for(&self, (database, table): &Name) -> bool {
         self.filter.may_exclude_columns(database, table)
             || self.privileges.may_exclude_columns(database, table)
     }
@@ -102,7 +156,7 @@ impl Scope {
 
     /// Applies the rules as of transaction `number`.
     pub(crate) fn follow_schema(&mut self, schema: &SchemaFollower, number: u64) {
-        if !self.has_column_rules() {
+        if !self.has_exclusions() {
             return;
         }
         self.seen.lacks_history = schema.history().is_none();
@@ -111,15 +165,23 @@ impl Scope {
         {
             self.seen.schema_revision = Some(schema.revision());
             self.seen.renames.extend(history.renames());
+            self.seen.history = schema.shared_history();
         }
         self.apply_renames(number);
     }
 
-    pub(crate) fn follow_ddl(&mut self, ddl: &Ddl<'_>, number: u64) {
-        if self.has_column_rules() {
-            self.seen.renames.follow(number, ddl);
-            self.apply_renames(number);
+    pub(crate) fn follow_ddl(&mut self, ddl: &Ddl<'_>, statement: &Statement<'_>, number: u64) {
+        if !self.has_exclusions() {
+            return;
         }
+        self.seen.renames.follow(number, ddl);
+        let before = self.seen.history.clone().unwrap_or_default();
+        if number > before.until {
+            self.seen
+                .renames
+                .follow_tables(number, ddl, statement, &before);
+        }
+        self.apply_renames(number);
     }
 
     /// Takes note of a table's columns in a table map or on the query server. After unlogged DDL, their
@@ -131,6 +193,10 @@ impl Scope {
         schema: &SchemaFollower,
         number: u64,
     ) {
+        if let Some(history) = schema.history().filter(|_| self.has_exclusions()) {
+            self.seen.renames.note_unlogged_table(number, name, history);
+            self.apply_renames(number);
+        }
         let earlier = schema
             .history()
             .and_then(|history| history.last_definition(name, number));
@@ -148,7 +214,7 @@ impl Scope {
         self.privileges.follow_renames(&self.seen.renames, number);
     }
 
-    fn has_column_rules(&self) -> bool {
-        self.filter.has_column_rules() || self.privileges.has_column_rules()
+    fn has_exclusions(&self) -> bool {
+        self.filter.has_exclusions() || self.privileges.has_exclusions()
     }
 }

@@ -5,6 +5,7 @@ use std::fmt;
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_base::budget::Exhausted;
 use kingbus_rows::error::RowError;
+use kingbus_schema::Name;
 
 /// Why a transaction cannot be decoded. It is small, because every event returns a `Result`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -43,12 +44,26 @@ pub enum TableError {
          name in the pattern, or remove the pattern if the column was dropped"
     )]
     HiddenColumnMissing { database: String, table: String },
+    #[error(
+        "{table} may have the rows of {excluded}, which is excluded. In the sink's tables, add \
+         '!{table}' to exclude it too, or '{table}' to deliver it"
+    )]
+    RelativeOfExcluded { table: String, excluded: String },
     #[error("the masked column {column} of {database}.{table} has a malformed value")]
     Unhashable {
         database: String,
         table: String,
         column: String,
     },
+}
+
+impl TableError {
+    pub fn relative_of_excluded(table: &Name, excluded: &Name) -> TableError {
+        TableError::RelativeOfExcluded {
+            table: format!("{}.{}", table.0, table.1),
+            excluded: format!("{}.{}", excluded.0, excluded.1),
+        }
+    }
 }
 
 /// The error for a change that cannot be decoded.

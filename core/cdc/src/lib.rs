@@ -34,6 +34,6 @@ pub mod table_cache;
 pub use catch_up::CatchUp;
 pub use column_rules::ColumnRules;
 pub use connect::{ConnectSchemas, connect_schemas};
-pub use error::Unreadable;
+pub use error::{TableError, Unreadable};
 pub use options::StreamOptions;
 pub use stream::{Changes, ServiceWrites, Write, Writes};

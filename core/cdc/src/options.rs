@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::stream_position::Progress;
 use kingbus_base::budget::Share;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_binlog::scn::Scn;
 use kingbus_rows::{Decimals, Format};
-use kingbus_schema::{History, Selection, SourceTraits};
+use kingbus_schema::{History, Renames, Selection, SourceTraits};
 
 use crate::event::Encoding;
 use crate::resume::LinePosition;
@@ -44,6 +45,8 @@ pub struct StreamOptions {
     pub until: Option<Scn>,
     /// Supplies column metadata that the binlog omits.
     pub history: Option<Arc<History>>,
+    /// Those of the current history, if `history` is an earlier one.
+    pub renames: Renames,
     pub source: SourceTraits,
     /// The consumer's share of the memory budget.
     pub share: Share,
@@ -71,6 +74,28 @@ pub struct StreamOptions {
 impl StreamOptions {
     pub fn server_name(&self) -> &str {
         self.server_name.as_deref().unwrap_or("kingbus")
+    }
+
+    pub fn hides_data(&self) -> bool {
+        self.filter.has_exclusions() || self.privileges.has_exclusions()
+    }
+
+    /// Fails if a typo in a token or a sink would publish what its pattern is meant to hide.
+    pub fn check_spelling(&self, current: &History) -> Result<(), Refusal> {
+        let error = |selection: &Selection| {
+            let selection = selection.clone().for_source(self.source.folds_case);
+            selection.revealing_typo(current)
+        };
+        if let Some(text) = error(&self.privileges) {
+            let text = format!("this token's entry in admin.readers cannot be enforced: {text}");
+            return Err(Refusal::new(ErrorCode::Forbidden, text));
+        }
+        match self.events.and_then(|_| error(&self.filter)) {
+            Some(text) => Err(Refusal::rejected(format!(
+                "the sink's patterns cannot be enforced: {text}"
+            ))),
+            None => Ok(()),
+        }
     }
 }
 

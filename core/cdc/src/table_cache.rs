@@ -11,7 +11,9 @@ use kingbus_rows::Decimals;
 use kingbus_rows::image::Cell;
 use kingbus_rows::table_map::{self, Column, MetadataLevel, Table};
 use kingbus_schema::filter::shadow;
-use kingbus_schema::{Cascade, Ddl, Definition, Name, SchemaFollower, Selection, fold_case};
+use kingbus_schema::{
+    Cascade, Ddl, Definition, Name, SchemaFollower, Selection, Statement, fold_case,
+};
 
 use crate::StreamOptions;
 use crate::column_rules::SeenRenames;
@@ -47,7 +49,7 @@ impl Scope {
             folds_case,
             is_unattended: options.snapshot.is_some(),
             is_sink: options.events.is_some(),
-            seen: SeenRenames::default(),
+            seen: SeenRenames::new(&options.renames),
         }
     }
 
@@ -55,10 +57,8 @@ impl Scope {
     pub(crate) fn wants(&self, name @ (database, table): &Name) -> bool {
         self.filter.wants(database, table)
             && !self.filter.omits_service_table(name)
-            && match self.filter.lists(database, table) {
-                true => self.privileges.permits(database, table),
-                false => self.privileges.wants(database, table),
-            }
+            && self.privileges.permits(database, table)
+            && (self.filter.lists(database, table) || self.privileges.wants(database, table))
     }
 
     pub(crate) fn wants_some_of(&self, database: &str) -> bool {
@@ -187,8 +187,8 @@ impl Tables {
     }
 
     /// A rename can change a table's column rules, although its table map stays the same.
-    pub(crate) fn follow_ddl(&mut self, ddl: &Ddl<'_>, number: u64) {
-        self.scope.follow_ddl(ddl, number);
+    pub(crate) fn follow_ddl(&mut self, ddl: &Ddl<'_>, statement: &Statement<'_>, number: u64) {
+        self.scope.follow_ddl(ddl, statement, number);
         if !injected(Bug::SwappedRulesCached) {
             self.expire();
         }
@@ -233,6 +233,7 @@ impl Tables {
         }
         let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
         let mapped = (text(database), text(name));
+        self.scope.follow_schema(schema, number);
         let name = self.scope.wants(&mapped).then(|| mapped.clone());
         let mut described = Described {
             body: body.to_vec(),
@@ -241,7 +242,6 @@ impl Tables {
         };
         if let Some(name) = &name {
             self.parsed += 1;
-            self.scope.follow_schema(schema, number);
             let (definition, mut expires) = schema.at(name, number);
             let mut needs_definition = false;
             let table = Table::parse(body, flavor)
@@ -369,6 +369,7 @@ impl Tables {
         logged: Table,
         definition: Option<&Definition>,
     ) -> Result<SelectedTable, TableError> {
+        self.scope.check_table(name)?;
         let is_reduced =
             self.scope.may_exclude_columns(name) || logged.width() < logged.columns.len();
         let reduced = is_reduced.then(|| self.reduce(name, &logged)).transpose()?;

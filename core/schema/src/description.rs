@@ -3,23 +3,42 @@
 use kingbus_api::schema::{ColumnDescription, KnownTable, TableDescription};
 
 use super::history::State;
-use super::{Definition, History, Name, SourceTraits, is_system_database};
+use super::{Definition, History, Name, SourceTraits, fold_case, is_system_database};
 use crate::Selection;
 use crate::filter::Treatment;
+use crate::provenance::Fact;
 
 impl History {
-    /// Whether a table, or one of its columns (in lower case), is known not to exist. A column also exists
-    /// under its former names, and those of its table.
-    pub(crate) fn lacks(&self, name: &Name, column: Option<&str>) -> bool {
-        let Some(column) = column else {
-            return self.now(name) == State::Absent;
-        };
-        self.lacks_column(name, column)
-            && !self.may_have_column(|table| self.key(table) == self.key(name), column)
+    /// Whether a table, or one of its columns (in lower case), is known never to have existed.
+    pub(crate) fn never_had(&self, name: &Name, column: Option<&str>) -> bool {
+        let is_it = |table: &Name| self.key(table) == self.key(name);
+        if self.now(name) == State::Absent {
+            let database = (name.0.clone(), String::new());
+            let was_dropped = |name| self.renames.since(name, Fact::Dropped).is_some();
+            let later = self.renames.later_names(name, u64::MAX);
+            if was_dropped(&database) || later.iter().any(was_dropped) {
+                return false;
+            }
+            if column.is_none() {
+                return later.len() == 1;
+            }
+        }
+        column.is_some_and(|column| {
+            self.lacks_column(name, column) && !self.may_have_had_column(is_it, column)
+        })
     }
 
-    /// Whether a listed table may have this column, among those whose present or former name `matches`.
-    pub(crate) fn may_have_column(&self, matches: impl Fn(&Name) -> bool, column: &str) -> bool {
+    /// Whether it is unknown what columns a table has, or whether it exists.
+    pub(crate) fn is_unknown(&self, name: &Name) -> bool {
+        self.now(name) == State::Unknown
+    }
+
+    /// Whether a listed table may have had this column, among those whose present or former name `matches`.
+    pub(crate) fn may_have_had_column(
+        &self,
+        matches: impl Fn(&Name) -> bool,
+        column: &str,
+    ) -> bool {
         let has_matched = |table: &Name| {
             self.renames.affect(table)
                 && self
@@ -34,16 +53,24 @@ impl History {
         })
     }
 
+    /// A column also exists under its former names, and if it was dropped.
     fn lacks_column(&self, name: &Name, column: &str) -> bool {
         match self.now(name) {
             State::Absent => true,
             State::Unknown | State::Presumed(..) => false,
             State::Known(known) => {
                 let former = self.renames.former_names(name, u64::MAX);
-                known
-                    .columns
-                    .iter()
-                    .all(|other| !former.of_column(&other.name).contains(column))
+                let was_dropped = |table| {
+                    self.renames
+                        .since(table, Fact::DroppedColumn(column))
+                        .is_some()
+                };
+                !former.tables.iter().any(was_dropped)
+                    && !former.renamed_columns().any(|(old, _)| old == column)
+                    && known
+                        .columns
+                        .iter()
+                        .all(|other| fold_case(&other.name) != column)
             }
         }
     }
@@ -151,20 +178,7 @@ impl Definition {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::merge::tests::{ddl, tracked};
-
-    #[test]
-    fn column_pattern_still_matches_after_its_table_is_renamed() {
-        let mut history = tracked(&[("t", "a INT, secret INT")]);
-        ddl(&mut history, 12, "RENAME TABLE t TO u");
-        let selection = "!d.t"
-            .parse::<Selection>()
-            .and_then(|tables| tables.without_columns("d.t.secret,d.t.typo"));
-        let unmatched = selection
-            .expect("valid")
-            .unmatched_exclusions(&history, &Selection::default());
-        assert_eq!(unmatched, ["d.t", "d.t.typo"]);
-    }
+    use crate::merge::tests::tracked;
 
     #[test]
     fn column_that_no_table_of_a_pattern_has_is_unmatched() {

@@ -74,6 +74,10 @@ impl SchemaFollower {
         self.history.as_deref()
     }
 
+    pub fn shared_history(&self) -> Option<Arc<History>> {
+        self.history.clone()
+    }
+
     /// Returns a number that changes whenever earlier results of [`at`](Self::at) may be outdated.
     pub fn revision(&self) -> u64 {
         self.revision

@@ -36,6 +36,7 @@ mod lineage;
 mod members;
 mod merge;
 mod presumption;
+mod provenance;
 mod renames;
 mod schedule;
 pub mod service_tables;

@@ -85,13 +85,18 @@ impl Lineage {
         &'a self,
         table: &Name,
         number: u64,
-    ) -> impl Iterator<Item = &'a Origin> + use<'a> {
+    ) -> impl Iterator<Item = (&'a Origin, u64)> + use<'a> {
         let table = folded(table);
         self.0
             .range((table.clone(), Origin::Copy(Name::default()))..)
             .take_while(move |((name, _), _)| *name == table)
             .filter(move |(_, from)| **from <= number)
-            .map(|((_, origin), _)| origin)
+            .map(|((_, origin), from)| (origin, *from))
+    }
+
+    /// Returns the first transaction of an origin.
+    pub(crate) fn since(&self, table: &Name, origin: Origin) -> Option<u64> {
+        self.0.get(&(folded(table), origin)).copied()
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -130,7 +135,7 @@ impl Lineage {
         }
     }
 
-    fn add(&mut self, number: u64, table: &Name, origin: Origin) {
+    pub(crate) fn add(&mut self, number: u64, table: &Name, origin: Origin) {
         let key = (folded(table), origin);
         if self.0.get(&key).is_some_and(|first| *first <= number) {
             return;

@@ -24,6 +24,7 @@ impl Snapshot {
     pub(crate) fn empty_history(&self, scn: Scn) -> History {
         History {
             until: scn.number(),
+            awaits_first_read: true,
             folds_case: self.access.folds_case,
             coverage: Coverage::after(Some(scn.generation()), scn.number()),
             ..History::default()
@@ -44,6 +45,7 @@ impl History {
             self.coverage.since = self.until;
         }
         if self.coverage.since > began {
+            self.awaits_first_read = false;
             return snapshot.listed.iter().cloned().collect();
         }
         let mut shown = History::default();
@@ -59,6 +61,7 @@ impl History {
         self.check_presumptions(&shown, began);
         let mut again = BTreeSet::new();
         for name in &snapshot.listed {
+            self.note_unlogged_table(began + 1, name);
             self.list_if_unknown(began + 1, name);
             if self.changed_at(name) > began {
                 again.insert(name.clone());
@@ -71,6 +74,7 @@ impl History {
                 self.note_cascade(name);
             }
         }
+        self.awaits_first_read = false;
         if let Scope::Urgent(_) = snapshot.scope {
             return again;
         }

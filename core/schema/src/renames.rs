@@ -41,6 +41,9 @@ enum Rename {
     },
 }
 
+/// The new names of tables by their old ones, in lower case, each with its first transaction.
+pub(crate) type Successors = BTreeMap<Name, Vec<(Name, u64)>>;
+
 /// The names that a table and its columns have had.
 #[derive(Default)]
 pub(crate) struct FormerNames<'a> {
@@ -86,6 +89,9 @@ impl Renames {
         });
         for (vanished, appeared) in pairs.take(INFERRED_MAX) {
             self.add_column(number, table, vanished, appeared);
+            // When the rename happened is unknown, so the new name's rules apply to the old one at any time.
+            let (column, input) = (vanished.clone(), appeared.clone());
+            self.lineage.add(0, table, Origin::Input { column, input });
         }
     }
 
@@ -125,8 +131,9 @@ impl Renames {
                     Rename::Column { old, new } => names.columns.entry(new).or_default().push(old),
                 }
             }
-            for origin in self.lineage.of(&table, number) {
+            for (origin, _) in self.lineage.of(&table, number) {
                 match origin {
+                    Origin::Input { column, .. } if column.is_empty() => {}
                     Origin::Copy(original) => originals.push(original.clone()),
                     Origin::Input { column, input } => {
                         names.inputs.entry(column).or_default().push(input)
@@ -138,16 +145,91 @@ impl Renames {
 
     /// Returns a table's name, and those that it was renamed to up to transaction `number`, in lower case.
     pub(crate) fn later_names(&self, table: &Name, number: u64) -> BTreeSet<Name> {
-        let mut renamed_to: BTreeMap<Name, Vec<&Name>> = BTreeMap::new();
-        for ((new, rename), _) in self.all.iter().filter(|(_, from)| **from <= number) {
-            if let Rename::Table { old } = rename {
-                renamed_to.entry(folded(old)).or_default().push(new);
-            }
-        }
+        let mut renamed_to = self.successors();
         let mut names = BTreeSet::new();
         let mut pending = vec![folded(table)];
         while let Some(name) = pending.pop() {
-            pending.extend(renamed_to.remove(&name).into_iter().flatten().cloned());
+            let later = renamed_to.remove(&name).into_iter().flatten();
+            pending.extend(
+                later
+                    .filter(|(_, from)| *from <= number)
+                    .map(|(new, _)| new),
+            );
+            names.insert(name);
+        }
+        names
+    }
+
+    /// Returns the tables that one was renamed or copied from up to transaction `number`, and when.
+    pub(crate) fn parents<'a>(
+        &'a self,
+        table: &Name,
+        number: u64,
+    ) -> impl Iterator<Item = (&'a Name, u64)> + use<'a> {
+        let renamed = self
+            .of(table)
+            .filter_map(move |(rename, from)| match rename {
+                Rename::Table { old } if from <= number => Some((old, from)),
+                Rename::Table { .. } | Rename::Column { .. } => None,
+            });
+        let copied = self
+            .lineage
+            .of(table, number)
+            .filter_map(|(origin, from)| match origin {
+                Origin::Copy(original) => Some((original, from)),
+                Origin::Input { .. } => None,
+            });
+        renamed.chain(copied)
+    }
+
+    pub(crate) fn successors(&self) -> Successors {
+        let mut renamed_to = Successors::new();
+        for ((new, rename), from) in self.all.iter() {
+            if let Rename::Table { old } = rename {
+                renamed_to
+                    .entry(folded(old))
+                    .or_default()
+                    .push((new.clone(), *from));
+            }
+        }
+        renamed_to
+    }
+
+    /// Whether both are known to have the same renames, without comparing them.
+    pub(crate) fn shares_renames(&self, other: &Renames) -> bool {
+        Arc::ptr_eq(&self.all, &other.all)
+    }
+
+    /// Returns a column's name and those that it gets in these tables after transaction `number`, in lower
+    /// case. A rename in a shadow table takes effect only at the cutover, whose time may be unknown.
+    pub(crate) fn later_column_names(
+        &self,
+        tables: &[Name],
+        column: &str,
+        number: u64,
+    ) -> BTreeSet<String> {
+        let mut renamed_to: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+        for table in tables {
+            let parents = self.parents(table, u64::MAX).flat_map(|(parent, since)| {
+                let is_incoming = since > number || shadow::originals(&parent.1).next().is_some();
+                self.of(parent)
+                    .filter(move |(_, from)| is_incoming || *from > number)
+            });
+            for (rename, _) in self
+                .of(table)
+                .filter(|(_, from)| *from > number)
+                .chain(parents)
+            {
+                if let Rename::Column { old, new } = rename {
+                    renamed_to.entry(old).or_default().push(new);
+                }
+            }
+        }
+        let mut names = BTreeSet::new();
+        let mut pending = vec![fold_case(column)];
+        while let Some(name) = pending.pop() {
+            let later = renamed_to.remove(&*name).unwrap_or_default();
+            pending.extend(later.into_iter().map(str::to_owned));
             names.insert(name);
         }
         names

@@ -53,6 +53,8 @@ pub struct Statement<'a> {
     pub may_use_temporary_table: bool,
     /// Whether the statement failed partway or its exact text is unknown.
     pub is_uncertain: bool,
+    /// Whether rows follow it in its transaction, as they do a `CREATE TABLE ... SELECT`.
+    pub is_filled: bool,
 }
 
 /// A statement's origin. The server logs its own text for `CREATE TABLE ... SELECT` and for a table

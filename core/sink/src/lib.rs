@@ -17,6 +17,7 @@ pub mod comparison;
 mod config;
 mod datum;
 mod headers;
+pub mod hidden;
 mod intake;
 pub mod kafka;
 mod lease;
@@ -31,6 +32,7 @@ pub mod requests;
 pub mod risks;
 pub mod tables;
 mod topic_watch;
+pub mod unlogged;
 pub mod verification;
 pub mod worker;
 

@@ -3,11 +3,9 @@
 use std::collections::BTreeSet;
 
 use kingbus_api::refusal::{ErrorCode, Refusal};
-use kingbus_api::sink_settings::SinkSettings;
 use kingbus_api::sink_tables::{StaleReason, TableSet};
 use kingbus_api::stream_position::{Job, Progress, StreamPosition};
 use kingbus_base::injected::{Bug, injected};
-use kingbus_base::invalid::InvalidValue;
 use kingbus_log::state::cdc::{CdcChange, Checkpoint, SinkChange, SinkDefinition, SinkUpdate};
 use kingbus_log::state::delivery::{DeliveryChange, Fencing};
 use kingbus_log::state::stale_tables::Mark;
@@ -230,36 +228,6 @@ pub fn repair(
         delivery,
         ..SinkUpdate::default()
     })
-}
-
-/// Fails if a new mask or column list names something that does not exist. A typo would publish clear text.
-pub fn check_column_names(changed: &SinkSettings, history: &History) -> Result<(), InvalidValue> {
-    let all = Selection::default();
-    let text = |setting: &Option<String>| setting.clone().unwrap_or_default();
-    for (key, rules) in [
-        (
-            "include_columns",
-            all.clone().only_columns(&text(&changed.include_columns)),
-        ),
-        (
-            "mask_columns",
-            all.clone()
-                .with_masks(&text(&changed.mask_columns), "any key"),
-        ),
-    ] {
-        if let Some(name) = rules
-            .unwrap_or_default()
-            .unmatched_exclusions(history, &all)
-            .first()
-        {
-            let text = format!(
-                "{name} does not exist. Check its spelling and case. For a future column, end the \
-                 pattern with *"
-            );
-            return Err(InvalidValue::of(key, text));
-        }
-    }
-    Ok(())
 }
 
 /// Fails if the selection has only a part of a stale group.

@@ -25,6 +25,8 @@ pub struct Evidence<'a> {
     pub unmatched: Vec<String>,
     /// The result of [`inherited_rules`].
     pub inherited: Vec<(String, String)>,
+    /// The result of [`relatives_of_excluded`](crate::hidden::relatives_of_excluded).
+    pub relatives: Vec<String>,
 }
 
 /// Returns warnings that include their remedies.
@@ -59,6 +61,7 @@ pub fn assess(config: &Config, evidence: &Evidence<'_>) -> Vec<String> {
         ));
     }
     warnings.extend(of_column_rules(config, evidence));
+    warnings.extend(evidence.relatives.iter().map(|text| format!("{text}.")));
     if config.policy.has_markers
         && config.topics.is_some()
         && config.stream.format == Format::Debezium
@@ -104,8 +107,7 @@ pub fn unmatched_patterns(
     history: &History,
 ) -> Vec<String> {
     let tables: Vec<_> = history.tables().map(|(name, _)| name.clone()).collect();
-    let mut unmatched = selection.unmatched_exclusions(history, &Selection::default());
-    unmatched.extend(selection.unmatched_wildcards(history));
+    let mut unmatched = selection.unmatched_wildcards(history);
     let selections = [selection]
         .into_iter()
         .chain(config.policy.on_stale.selections());
@@ -119,7 +121,9 @@ pub fn inherited_rules(selection: &Selection, history: &History) -> Vec<(String,
     selection.follow_renames(history.renames(), u64::MAX);
     let mut inherited = Vec::new();
     for (name @ (database, table), columns) in history.tables() {
-        if !selection.wants(database, table) || !selection.may_exclude_columns(database, table) {
+        let has_rules =
+            selection.may_exclude_columns(database, table) || selection.may_inherit_by_name(name);
+        if !selection.wants(database, table) || !has_rules {
             continue;
         }
         for column in columns.into_iter().flatten() {
@@ -135,8 +139,8 @@ fn of_column_rules(config: &Config, evidence: &Evidence<'_>) -> Vec<String> {
     let inherited = evidence.inherited.iter().take(NAMED_MAX);
     let mut warnings = Vec::from_iter(inherited.map(|(column, origin)| {
         format!(
-            "{column} is withheld or masked, because it was renamed, copied or computed from {origin}. To \
-             deliver it, the sink must also deliver {origin} in clear text."
+            "{column} is withheld or masked, because it may have been renamed, copied or computed from \
+             {origin}. If only the names are equal, add its table to --tables without wildcards."
         )
     }));
     if let others @ 1.. = evidence.inherited.len().saturating_sub(NAMED_MAX) {
@@ -146,14 +150,6 @@ fn of_column_rules(config: &Config, evidence: &Evidence<'_>) -> Vec<String> {
         let text =
             "Without a schema history, an existing generated column can reveal a hidden one.";
         warnings.push(text.to_owned());
-    }
-    let narrow = filter.narrow_rules();
-    if !narrow.is_empty() {
-        warnings.push(format!(
-            "A table that is not copied directly with CREATE TABLE ... LIKE gets no column rules. To \
-             cover it, write the patterns as {}.",
-            narrow[..narrow.len().min(NAMED_MAX)].join(",")
-        ));
     }
     warnings
 }

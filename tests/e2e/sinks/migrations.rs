@@ -2,22 +2,26 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use kingbus_harness::alerts;
 use kingbus_harness::cdc::{Stage, lines};
 use kingbus_harness::kafka::registry::FakeRegistry;
 use kingbus_harness::kafka::{Broker, Isolation, unique};
 use kingbus_harness::matrix::Versions;
 use kingbus_harness::mysqld::Version;
+use kingbus_harness::{alerts, http, wait};
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
 use serde_json::Value;
 
 use super::webhook::listen;
-use super::{run, wait_delivered};
+use super::{run, wait_delivered, words};
 
 /// Each keeps the columns `id` and `{secret}` in the table `{t}`. `{n}` is a new number.
-const REVEALING: [&str; 11] = [
+const REVEALING: [&str; 14] = [
+    "CREATE TABLE whole{n} (PRIMARY KEY (id)) AS SELECT * FROM {t}",
+    "CREATE TABLE part{n} (PRIMARY KEY (id)) AS SELECT id, {secret} FROM {t}; RENAME TABLE part{n} TO p{n}",
+    "CREATE TABLE cards{n} LIKE vault; INSERT INTO cards{n} SELECT * FROM vault; \
+     RENAME TABLE cards{n} TO moved{n}; UPDATE moved{n} SET pan = CONCAT(pan, {n})",
     "ALTER TABLE {t} ADD g{n} TEXT AS (LOWER({secret})) VIRTUAL",
     "ALTER TABLE {t} ADD g{n} TEXT AS (CONCAT('x', {secret})) STORED INVISIBLE",
     "ALTER TABLE {t} ADD a{n} TEXT AS ({secret}), ADD b{n} TEXT AS (TRIM(a{n}))",
@@ -106,13 +110,14 @@ fn slow_no_migration_reveals_a_hidden_value_on_any_server() {
 fn migrate_at_random(version: Version, seed: u64, has_kafka: bool) {
     eprintln!("seed {seed}");
     let versions = Versions::all(version).source_min(Version::V8_0);
-    let (stage, mut rng) = (start("hidden", versions), StdRng::seed_from_u64(seed));
+    let (mut stage, mut rng) = (start("hidden", versions), StdRng::seed_from_u64(seed));
     run_script(
         &stage,
         "CREATE TABLE users (id INT PRIMARY KEY, email VARCHAR(40), login TEXT AS (LOWER(email))); \
-         INSERT INTO users (id, email) VALUES (0, 'planted')",
+         INSERT INTO users (id, email) VALUES (0, 'planted'); \
+         CREATE TABLE vault (id INT PRIMARY KEY, pan TEXT); INSERT INTO vault VALUES (1, 'locked')",
     );
-    stage.node().wait_output(&["schema"], "d.users");
+    stage.node().wait_output(&["schema"], "d.vault");
     let (address, receiver) = listen(VecDeque::new());
     let secret_file = stage.scratch.path().join("secret");
     std::fs::write(&secret_file, "planted-secret-of-a-sufficient-length").expect("written");
@@ -152,6 +157,28 @@ fn migrate_at_random(version: Version, seed: u64, has_kafka: bool) {
     for (name, options) in &sinks {
         let common = "--tables d.* --snapshot --on-stale resnapshot --resnapshot-interval 1s";
         run(&stage, &format!("sinks add {name} {common} {options}"));
+    }
+    for (arguments, refusal) in [
+        (
+            format!("add typo {webhook} --exclude-columns d.users.emial"),
+            "d.users.emial does not exist",
+        ),
+        (
+            format!("add typo {webhook} --tables d.*,!d.vaults"),
+            "d.vaults does not exist",
+        ),
+        (
+            "set excluded --exclude-columns d.vault.pan".to_owned(),
+            "reveal d.users.email,d.users.login",
+        ),
+        (
+            "set listed --unset include-columns".to_owned(),
+            "reveal d.users.email,d.users.login",
+        ),
+    ] {
+        stage
+            .node()
+            .refuses(&words(&format!("sinks {arguments}")), refusal);
     }
     let (mut table, mut secret) = ("users".to_owned(), "email".to_owned());
     let mut migrations = [REVEALING; 2].concat();
@@ -222,6 +249,53 @@ fn migrate_at_random(version: Version, seed: u64, has_kafka: bool) {
             .filter(|line| line.to_lowercase().contains("planted")),
     );
     assert!(leaks.is_empty(), "{}", leaks.join("\n"));
+    check_tokens(&mut stage, &format!("d.{table}.{secret}"));
+}
+
+/// The tokens are created after the migrations. `column` is the present name of `d.users.email`.
+fn check_tokens(stage: &mut Stage, column: &str) {
+    let (address, _) = listen(VecDeque::new());
+    stage.node().refuses(
+        &words(&format!(
+            "sinks add late --url http://{address}/ --tables d.*,!d.vault"
+        )),
+        "may have the rows of d.vault",
+    );
+    let readers = format!(
+        "[admin]\ntoken = 'all'\nreaders = [\
+         {{ name = 'first', token = 'first', tables = 'd.*,!d.vault', exclude_columns = 'd.users.email' }}, \
+         {{ name = 'last', token = 'last', tables = 'd.*,!d.vault', exclude_columns = '{column}' }}, \
+         {{ name = 'typo', token = 'typo', tables = 'd.*', exclude_columns = 'd.vault.pam' }}]"
+    );
+    let node = &mut stage.cluster.nodes[0];
+    let text = std::fs::read_to_string(node.config()).expect("a configuration");
+    std::fs::write(node.config(), text.replace("[admin]", &readers)).expect("written");
+    node.process().hang_up();
+    let read = |token: &str, start: &str| {
+        let request = format!("GET /v1/changes?{start}&until=latest");
+        let header = format!("Authorization: Bearer {token}");
+        http::request_with(node.admin(), &request, &[&header], "").expect("an answer")
+    };
+    wait::until("the token with a typo is refused", || {
+        let response = read("typo", "after=latest");
+        (response.code == 403 && response.body.contains("d.vault.pam")).then_some(())
+    });
+    for (token, start) in [
+        ("first", "after=earliest"),
+        ("first", "snapshot=true"),
+        ("last", "after=earliest"),
+        ("last", "snapshot=true"),
+    ] {
+        let lines = read(token, start).body.to_lowercase();
+        assert!(
+            lines.contains(r#""id":0"#) && !lines.contains(r#""op":"error""#),
+            "{lines}"
+        );
+        assert!(
+            !lines.contains("planted") && !lines.contains("locked"),
+            "{token}: {lines}"
+        );
+    }
 }
 
 #[test]

@@ -59,6 +59,9 @@ macro_rules! sink_settings {
             /// In a `PATCH`, the names of settings that return to their defaults.
             #[serde(skip_serializing_if = "Option::is_none")]
             pub unset: Option<Vec<String>>,
+            /// In a `PATCH`, patterns for the hidden tables and columns that the change may publish.
+            #[serde(skip_serializing_if = "Option::is_none")]
+            pub reveal: Option<String>,
         }
 
         pub const SETTINGS: &[Setting] = &[$(Setting {

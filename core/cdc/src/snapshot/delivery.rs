@@ -41,6 +41,14 @@ impl Snapshot {
                 self.discard();
             }
             Found::Layout(layout) => {
+                let name = (layout.table.database.clone(), layout.table.name.clone());
+                // It has turned out to be an excluded table under another name.
+                if !tables.scope.wants(&name) {
+                    return self.next_table(lines, out);
+                }
+                if let Err(error) = tables.scope.check_table(&name) {
+                    return self.failures.add(failure(error));
+                }
                 let number = Scn(lines.transaction.scn).number();
                 if let Err(error) = tables.check_read_key(&layout.table, schema, number) {
                     return self.failures.add(failure(error));

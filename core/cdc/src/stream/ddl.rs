@@ -33,9 +33,6 @@ impl PendingDdl {
         folds_case: bool,
     ) -> PendingDdl {
         let mut effects = ddl.effects();
-        let may_read = |name: &Name| {
-            scope.privileges.permits(&name.0, &name.1) && !scope.may_exclude_columns(name)
-        };
         let has_text = match ddl {
             Ddl::Other if statement.is_account_statement() => {
                 scope.privileges.is_all() && scope.filter.is_all()
@@ -47,7 +44,9 @@ impl PendingDdl {
             | Ddl::CopyTrigger { .. } => {
                 scope.privileges.is_all() && !scope.filter.has_masks_or_column_lists()
             }
-            _ => effects.iter().all(|effect| may_read(&effect.table)),
+            _ => effects
+                .iter()
+                .all(|effect| scope.may_read_ddl(&effect.table, statement)),
         };
         let database = match folds_case {
             true => fold_case(&statement.database),
@@ -72,7 +71,7 @@ impl PendingDdl {
             });
         effects.reverse();
         PendingDdl {
-            text: has_text.then(|| statement.text.to_string()),
+            text: has_text.then(|| without_credentials(statement)),
             effects,
             other,
             created,
@@ -162,5 +161,15 @@ impl PendingDdl {
         };
         lines.notice(out, &notice);
         !self.effects.is_empty()
+    }
+}
+
+/// Cuts an account statement short where a password or its hash may follow.
+fn without_credentials(statement: &Statement<'_>) -> String {
+    let upper = statement.text.to_ascii_uppercase();
+    let ends = ["IDENTIFIED", "PASSWORD"].map(|word| upper.find(word).map(|at| at + word.len()));
+    match ends.into_iter().flatten().min() {
+        Some(end) if statement.is_account_statement() => format!("{} ...", &statement.text[..end]),
+        _ => statement.text.to_string(),
     }
 }

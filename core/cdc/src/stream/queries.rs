@@ -137,9 +137,10 @@ impl Decoder {
         service_tables::only_target(statement).is_some_and(|name| !self.tables.scope.wants(&name))
     }
 
-    pub(super) fn define(&mut self, statement: Statement<'_>, out: &mut Vec<u8>) {
+    pub(super) fn define(&mut self, mut statement: Statement<'_>, out: &mut Vec<u8>) {
         // The rows of `CREATE TABLE .. SELECT` follow the statement.
         self.is_block |= statement.text.trim_end().ends_with("START TRANSACTION");
+        statement.is_filled = self.is_block;
         let number = self.scn().number();
         if self.purpose == Purpose::History {
             self.schema.record(number, &statement);
@@ -166,7 +167,7 @@ impl Decoder {
         }
         self.report_ddl(&ddl, &statement);
         if ddl.affects_schema(statement.flavor) {
-            self.tables.follow_ddl(&ddl, number);
+            self.tables.follow_ddl(&ddl, &statement, number);
             self.schema.define(number, &statement);
         }
         if let Some(snapshot) = &mut self.snapshot {

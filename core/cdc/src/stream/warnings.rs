@@ -46,11 +46,7 @@ impl Warnings {
                 || history
                     .is_some_and(|history| history.tables().any(|(name, _)| scope.wants(name))),
             unmatched: history
-                .map(|history| {
-                    scope
-                        .filter
-                        .unmatched_exclusions(history, &scope.privileges)
-                })
+                .map(|history| scope.filter.misspelled(history, &scope.privileges))
                 .unwrap_or_default(),
             logs_cascades: options.source.logs_cascades,
             has_scanned: false,

@@ -85,7 +85,14 @@ fn filtered_stream_has_no_account_statements() {
         ]
         .map(query),
     );
-    assert_eq!(store.lines(0, tables("")).len(), 3);
+    assert_eq!(
+        summary(&store.lines(0, tables("")), &["/text"]),
+        [
+            "CREATE USER u IDENTIFIED ...",
+            "GRANT ALL ON d.* TO u",
+            "DROP PROCEDURE p"
+        ]
+    );
     assert_eq!(
         summary(&store.lines(0, tables("d.*")), &["/text"]),
         ["DROP PROCEDURE p"]
@@ -94,8 +101,15 @@ fn filtered_stream_has_no_account_statements() {
 
 #[test]
 fn exclusion_that_names_nothing_is_reported_within_the_privileges() {
-    let store = Store::new(&["CREATE TABLE t (email TEXT)", "DROP TABLE gone, hidden"].map(query));
-    let filter = tables("!d.t,!d.gone,!d.hidden,!d.tmp*")
+    let store = Store::new(
+        &[
+            "CREATE DATABASE d",
+            "CREATE TABLE t (email TEXT)",
+            "DROP TABLE gone",
+        ]
+        .map(query),
+    );
+    let filter = tables("!d.t,!d.gone,!d.never,!d.hidden,!d.tmp*")
         .filter
         .without_columns("d.t.Email,d.t.emial")
         .expect("patterns");
@@ -105,12 +119,12 @@ fn exclusion_that_names_nothing_is_reported_within_the_privileges() {
         history: store.history(),
         ..tables("")
     };
-    let warnings = summary(&store.lines(2, options), &["/text"]);
+    let warnings = summary(&store.lines(3, options), &["/text"]);
     assert!(
         warnings
             .iter()
             .filter_map(|text| text.split(' ').next())
-            .eq(["d.t.emial", "d.gone"]),
+            .eq(["d.t.emial", "d.never"]),
         "{warnings:?}"
     );
 }

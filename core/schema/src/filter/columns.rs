@@ -1,11 +1,10 @@
 //! Excludes, includes and masks columns by `DATABASE.TABLE.COLUMN` patterns.
 
-use std::collections::BTreeSet;
 use std::fmt;
 
 use super::pattern::{Glob, InvalidPattern, parse, split_list};
 use super::{Selection, TablePattern, shadow};
-use crate::{Name, Renames, fold_case};
+use crate::{Name, fold_case};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ColumnRule {
@@ -87,14 +86,6 @@ impl Selection {
         Ok(self)
     }
 
-    /// Extends the column rules to the names that tables and columns have at transaction `number`.
-    pub fn follow_renames(&mut self, renames: &Renames, number: u64) {
-        if self.has_column_rules() {
-            self.renames.clone_from(renames);
-            self.renamed_until = number;
-        }
-    }
-
     pub fn has_column_rules(&self) -> bool {
         !self.columns.is_empty()
     }
@@ -109,23 +100,31 @@ impl Selection {
         *self.treatment(&(database.into(), table.into()), column) == Treatment::Exclude
     }
 
-    /// Whether any column pattern applies to this table.
+    /// Whether any column pattern applies to this table, other than [by name](Self::may_inherit_by_name).
     pub fn may_exclude_columns(&self, database: &str, table: &str) -> bool {
         if !self.has_column_rules() {
             return false;
         }
-        let former = self
-            .renames
-            .former_names(&(database.into(), table.into()), self.renamed_until);
-        former.tables.iter().any(|(database, table)| {
+        let name = (database.into(), table.into());
+        let former = self.renames.former_names(&name, self.renamed_until);
+        let is_covered = |(database, table): &Name| {
             self.columns
                 .iter()
                 .any(|rule| rule.table.covers(database, table))
-        })
+        };
+        let is_covered_later = |(database, table): &Name| {
+            self.hiding_rules()
+                .any(|rule| rule.table.caseless().covers(database, table))
+        };
+        former.tables.iter().any(is_covered)
+            || self
+                .later_relatives(&name)
+                .iter()
+                .any(|(names, _)| names[1..].iter().any(is_covered_later))
     }
 
     /// Returns the strictest treatment of a column and of those that it gets its values from: under its
-    /// former names, in the table that its own is a copy of, and in its expression.
+    /// former and later names, in the table that its own may be a copy of, and in its expression.
     pub fn treatment(&self, table: &Name, column: &str) -> &Treatment {
         self.strictest(table, column)
             .map_or(&Treatment::Include, |(treatment, _)| treatment)
@@ -135,26 +134,6 @@ impl Selection {
     pub fn inherited_from(&self, table: &Name, column: &str) -> Option<String> {
         let (treatment, origin) = self.strictest(table, column)?;
         (treatment > self.treatment_by_name(table, &fold_case(column))).then_some(origin)
-    }
-
-    /// Returns `DATABASE.*.COLUMN` for each rule that hides a column in one table, although later tables of
-    /// its database are selected too.
-    pub fn narrow_rules(&self) -> Vec<String> {
-        let hiding = self
-            .columns
-            .iter()
-            .filter(|rule| rule.treatment != Treatment::Include);
-        let narrow = hiding.filter_map(|rule| {
-            let (database, table) = (rule.table.database.literal()?, rule.table.table.literal()?);
-            let (copy, column) = (
-                (database.to_owned(), format!("{table}_copy")),
-                rule.column.literal()?,
-            );
-            let is_exposed = self.wants(&copy.0, &copy.1)
-                && *self.treatment_by_name(&copy, column) == Treatment::Include;
-            is_exposed.then(|| format!("{database}.*.{column}"))
-        });
-        Vec::from_iter(BTreeSet::from_iter(narrow))
     }
 
     /// Returns that treatment with the column that has it, unless the column is delivered as it is.
@@ -188,6 +167,20 @@ impl Selection {
                 {
                     strictest = Some((treatment, format!("{}.{}.{name}", table.0, table.1)));
                 }
+            }
+        }
+        let namesakes = self.namesake_rules(table).filter_map(|rule| {
+            let name = names
+                .iter()
+                .chain(&inputs)
+                .find(|name| rule.column.matches(name))?;
+            (!is_named).then(|| (&rule.treatment, format!("{}.{name}", rule.table.text())))
+        });
+        for other in
+            namesakes.chain(self.later_rule(table, &Vec::from_iter(names.iter().chain(&inputs))))
+        {
+            if strictest.as_ref().is_none_or(|(own, _)| other.0 > *own) {
+                strictest = Some(other);
             }
         }
         strictest
@@ -232,7 +225,7 @@ impl Selection {
             .unwrap_or(&Treatment::Include)
     }
 
-    fn names_in_list(&self, table: &Name, column: &str) -> bool {
+    pub(super) fn names_in_list(&self, table: &Name, column: &str) -> bool {
         self.rules_of(table).any(|rule| {
             rule.treatment == Treatment::Include && rule.column.literal() == Some(column)
         })

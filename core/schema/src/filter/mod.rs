@@ -2,13 +2,16 @@
 //!
 //! When in doubt, an exclusion applies and an inclusion does not.
 
+mod checks;
 mod columns;
+mod inherited;
 mod pattern;
 mod sets;
 pub mod shadow;
 mod table_rules;
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use kingbus_base::sql::identifier;
 
@@ -18,7 +21,8 @@ pub use self::pattern::InvalidPattern;
 use self::pattern::{Glob, Pattern, parse_list};
 pub use self::sets::pattern_of;
 pub use self::table_rules::TableRules;
-use crate::{History, Name, Renames, fold_case, service_tables};
+use crate::renames::Successors;
+use crate::{Name, Renames, fold_case, service_tables};
 
 /// The tables and columns that a request asks for, or that a token may read. The default is all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -27,9 +31,11 @@ pub struct Selection {
     included: Vec<TablePattern>,
     excluded: Vec<TablePattern>,
     columns: Vec<ColumnRule>,
-    /// The column rules also apply under the names that these have given, up to this transaction.
+    /// The rules also apply under the names that these have given, up to this transaction.
     renames: Renames,
     renamed_until: u64,
+    /// Derived from `renames`.
+    successors: Arc<Successors>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -95,13 +101,18 @@ impl Selection {
         (self.included.is_empty() || self.lists(database, table)) && !self.excludes(database, table)
     }
 
-    /// Whether these privileges cover a table. They also cover a selected table's shadow tables.
+    /// Whether these privileges cover a table. They also cover a selected table's shadow tables, but not
+    /// an excluded table under another name.
     pub fn permits(&self, database: &str, table: &str) -> bool {
         let original = shadow::originals(table).next();
-        self.wants(database, table)
+        let is_covered = self.wants(database, table)
             || original.is_some_and(|original| {
                 self.wants(database, original) && !self.excludes(database, table)
-            })
+            });
+        is_covered
+            && self
+                .excluded_relative(&(database.into(), table.into()))
+                .is_none()
     }
 
     /// Whether any table of this database can be selected.
@@ -114,39 +125,6 @@ impl Selection {
 
     pub fn has_exclusions(&self) -> bool {
         !self.excluded.is_empty() || !self.columns.is_empty()
-    }
-
-    /// Returns the exclusions without wildcards that name nothing in the schema, and so may be typos.
-    /// Those outside of `privileges` are not checked, because the result would reveal what exists.
-    pub fn unmatched_exclusions(&self, history: &History, privileges: &Selection) -> Vec<String> {
-        let tables = self.excluded.iter().map(|of| (of, None));
-        let columns = self
-            .columns
-            .iter()
-            .filter_map(|rule| Some((&rule.table, Some(rule.column.literal()?))));
-        let unmatched = tables.chain(columns).filter_map(|(of, column)| {
-            let (database, table) = (of.database.literal()?, of.table.literal()?);
-            let is_visible = privileges.permits(database, table)
-                && column.is_none_or(|column| !privileges.excludes_column(database, table, column));
-            let name: Vec<_> = [database, table].into_iter().chain(column).collect();
-            (is_visible && history.lacks(&(database.into(), table.into()), column))
-                .then(|| name.join("."))
-        });
-        unmatched.collect()
-    }
-
-    /// Returns the patterns that hide a column of several tables by name, but match none.
-    pub fn unmatched_wildcards(&self, history: &History) -> Vec<String> {
-        let hiding = self.columns.iter().filter(|rule| {
-            rule.treatment != Treatment::Include && rule.table.table_set().table().is_none()
-        });
-        let unmatched = hiding.filter_map(|rule| {
-            let column = rule.column.literal()?;
-            let matches = |(database, table): &Name| rule.table.matches(database, table);
-            (!history.may_have_column(matches, column))
-                .then(|| format!("{}.{column}", rule.table.text()))
-        });
-        unmatched.collect()
     }
 
     /// Whether there are no patterns.
@@ -180,10 +158,7 @@ impl Selection {
         let ([only], false) = (&self.included[..], self.has_exclusions()) else {
             return None;
         };
-        Some((
-            only.database.literal()?.to_owned(),
-            only.table.literal()?.to_owned(),
-        ))
+        only.literal()
     }
 
     /// Returns each inclusion as text, with a name that it matches.
@@ -256,6 +231,14 @@ impl TablePattern {
         format!("{}.{}", self.database.filled("*"), self.table.filled("*"))
     }
 
+    /// Returns the table, if the pattern has no wildcards.
+    fn literal(&self) -> Option<Name> {
+        Some((
+            self.database.literal()?.into(),
+            self.table.literal()?.into(),
+        ))
+    }
+
     fn new(database: Glob, table: Glob) -> TablePattern {
         TablePattern {
             database,
@@ -268,6 +251,13 @@ impl TablePattern {
         self.database.make_lowercase();
         self.table.make_lowercase();
         self.ignores_case = true;
+    }
+
+    /// Returns the pattern for names that are known only in lower case.
+    fn caseless(&self) -> TablePattern {
+        let mut pattern = self.clone();
+        pattern.ignore_case();
+        pattern
     }
 
     fn matches_database(&self, database: &str) -> bool {

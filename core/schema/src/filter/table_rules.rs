@@ -19,7 +19,8 @@ pub struct TableRules {
 
 impl Selection {
     /// Returns `None` unless a rule applies to the table under a former, its present or a later name.
-    pub fn table_rules(&self, table: &Name) -> Option<TableRules> {
+    /// `columns` are in lower case, and `None` if they are unknown.
+    pub fn table_rules(&self, table: &Name, columns: Option<&[String]>) -> Option<TableRules> {
         if !self.has_column_rules() {
             return None;
         }
@@ -29,11 +30,20 @@ impl Selection {
         let mut renames = BTreeSet::new();
         for name in self.renames.later_names(table, self.renamed_until) {
             let former = self.renames.former_names(&name, self.renamed_until);
-            for rule in former
+            let namesakes = caseless.namesake_rules(&name).filter(|rule| {
+                let matches = |column: &String| {
+                    former
+                        .of_column(column)
+                        .iter()
+                        .any(|name| rule.column.matches(name))
+                };
+                columns.is_none_or(|columns| columns.iter().any(matches))
+            });
+            let own = former
                 .tables
                 .iter()
-                .flat_map(|table| caseless.rules_of(table))
-            {
+                .flat_map(|table| caseless.rules_of(table));
+            for rule in own.chain(namesakes) {
                 let pattern = (&rule.table.database, &rule.table.table, &rule.column);
                 rules.insert(Fingerprint::of(&(pattern, kind(&rule.treatment))));
             }
@@ -70,7 +80,7 @@ mod tests {
         }
         let mut selection = Selection::default().with_masks(masks, key).expect("valid");
         selection.follow_renames(history.renames(), u64::MAX);
-        selection.table_rules(&("d".into(), "t".into()))
+        selection.table_rules(&("d".into(), "t".into()), None)
     }
 
     #[test]

@@ -66,6 +66,9 @@ pub struct History {
     /// The same for the inputs of generated columns.
     #[serde(skip)]
     pub(crate) lacks_lineage: bool,
+    /// The DDL that it follows is older than the history.
+    #[serde(skip)]
+    pub(crate) awaits_first_read: bool,
     #[serde(skip)]
     pub(crate) child_index: ChildIndex,
     #[serde(skip)]
@@ -180,7 +183,10 @@ impl History {
         let tokens = statement.tokens();
         let ddl = Ddl::parse(&tokens, &statement.database);
         self.note_shadow_alter(number, &ddl, statement);
-        self.renames.follow(number, &ddl);
+        let mut renames = std::mem::take(&mut self.renames);
+        renames.follow(number, &ddl);
+        renames.follow_tables(number, &ddl, statement, self);
+        self.renames = renames;
         let may_be_temporary = self.logs_temporary_tables
             && statement.may_use_temporary_table
             && !matches!(ddl, Ddl::Drop(_) | Ddl::Create { like: None, .. });
@@ -440,7 +446,7 @@ impl History {
         })
     }
 
-    fn created(
+    pub(crate) fn created(
         &self,
         table: &Name,
         body: Cursor<'_>,

@@ -184,6 +184,12 @@ pub fn initialize(settings: &mut SinkSettings) {
 }
 
 pub fn check_name(name: &str) -> Result<(), InvalidValue> {
+    if matches!(name, "true" | "false") {
+        let text = format!(
+            "invalid sink name {name:?}. To give an option that value, write --OPTION={name}"
+        );
+        return Err(InvalidValue::new(text));
+    }
     match name.starts_with(|c: char| c.is_ascii_alphanumeric())
         && name.chars().all(is_legal)
         && name.len() <= CONSUMER_NAME_BYTES_MAX
@@ -247,6 +253,7 @@ fn with_unset(
 ) -> Result<SinkSettings, InvalidValue> {
     let mut all = given(changed);
     all.remove("unset");
+    all.remove("reveal");
     for name in changed.unset.iter().flatten() {
         if !SETTINGS.iter().any(|setting| setting.name == name) {
             return Err(InvalidValue::of(

@@ -23,12 +23,10 @@ use kingbus_log::state::cdc::Checkpoint;
 use kingbus_mysql_port::local_dump::LocalDumps;
 use kingbus_platform::os;
 use kingbus_platform::secret::Keys;
-use kingbus_schema::Selection;
 use kingbus_store::node::handle::{NODE_UNRESPONSIVE, NodeHandle};
 use kingbus_undo::scan::LineBuffer;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::Instant;
-use tracing::warn;
 
 pub(crate) use self::outlet::EventStream;
 use self::outlet::Outlet;
@@ -118,16 +116,16 @@ impl Streams {
             .tracker
             .for_consumer(node, |file| !executed.contains_set(&file.gtids));
         options.history = history.await.map_err(Refusal::unavailable)?;
-        if let Some(history) = options.history.as_ref().filter(|_| options.scan.is_none()) {
-            let privileges = options
-                .privileges
-                .clone()
-                .for_source(options.source.folds_case);
-            for name in privileges.unmatched_exclusions(history, &Selection::default()) {
-                warn!(
-                    "admin.readers: a token names {name}, which does not exist. Check its spelling"
-                );
-            }
+        // The history of an earlier position does not have the later tables and columns.
+        if options.hides_data()
+            && let Some(current) = self
+                .tracker
+                .current(node)
+                .await
+                .map_err(Refusal::unavailable)?
+        {
+            options.check_spelling(&current)?;
+            options.renames = current.renames().clone();
         }
         if let Some(snapshot) = &mut options.snapshot {
             snapshot.executed.clone_from(&executed);

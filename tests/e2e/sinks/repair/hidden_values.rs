@@ -33,19 +33,17 @@ fn delete_does_not_repeat_a_value_that_has_been_hidden_since() {
     wait_state(&stage, &hiding, "live");
     assert_eq!(count_records(&topic), [20, 0, 0]);
 
-    for (masks, warns) in [
-        ("d.orders.state=x,d.users.name*", false),
-        ("d.users.name*", true),
-    ] {
-        let (text, _) = stage
-            .node()
-            .command(&["sinks", "set", &hiding, "--mask-columns", masks], None);
-        assert_eq!(
-            text.contains("no longer has d.orders.state."),
-            warns,
-            "{text}"
-        );
-    }
+    let set = format!("sinks set {hiding} --mask-columns");
+    run(&stage, &format!("{set} d.orders.state=x,d.users.name*"));
+    let dropping = format!("{set} d.users.name*");
+    let (text, is_done) = stage
+        .node()
+        .command(&Vec::from_iter(dropping.split(' ')), None);
+    assert!(
+        !is_done && text.contains("--reveal 'd.orders.state'"),
+        "{text}"
+    );
+    run(&stage, &format!("{dropping} --reveal d.orders.state"));
 }
 
 #[test]

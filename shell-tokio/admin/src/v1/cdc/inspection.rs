@@ -114,7 +114,9 @@ pub(crate) async fn history(
     // An error or a lookup in the index could reveal a hidden key.
     let mut rules = privileges.clone().for_source(folds_case);
     rules.follow_renames(schema.renames(), u64::MAX);
-    let hides_columns = rules.may_exclude_columns(&name.0, &name.1);
+    let hides_columns = rules.may_exclude_columns(&name.0, &name.1)
+        || rules.may_inherit_by_name(&name)
+        || rules.excluded_relative(&name).is_some();
     if !hides_columns
         && let (Some(definition), _) = schema.at(&name, *wanted.end())
         && let Some(layout) = KeyLayout::defined(&name, definition)

@@ -8,7 +8,7 @@ use kingbus_mysql::Observation;
 use kingbus_schema::SourceTraits;
 use kingbus_sink::risks::{self, Evidence};
 use kingbus_sink::worker::Assignment;
-use kingbus_sink::{Config, tables};
+use kingbus_sink::{Config, hidden, tables};
 
 use crate::Port;
 
@@ -44,6 +44,9 @@ pub(crate) async fn describe(
     let inherited = history
         .as_ref()
         .map(|history| risks::inherited_rules(&selection, history));
+    let relatives = history
+        .as_ref()
+        .map(|history| hidden::relatives_of_excluded(&selection, history));
     let known = history
         .map(|history| history.list(selection.clone(), selection, SourceTraits::of(&variables)));
     let evidence = Evidence {
@@ -54,6 +57,7 @@ pub(crate) async fn describe(
         tables: known.as_deref(),
         unmatched: unmatched.unwrap_or_default(),
         inherited: inherited.unwrap_or_default(),
+        relatives: relatives.unwrap_or_default(),
         has_query_server: catalog.cdc.query_server.is_some(),
     };
     let warnings = risks::assess(&config, &evidence);

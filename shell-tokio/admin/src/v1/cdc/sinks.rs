@@ -19,12 +19,15 @@ use kingbus_binlog::scn::Scn;
 use kingbus_cdc_runtime::changes::Streams;
 use kingbus_cdc_runtime::sinks;
 use kingbus_log::state::cdc::{CdcChange, Checkpoint, SinkChange, SinkDefinition};
+use kingbus_mysql::Observation;
 use kingbus_mysql_port::query::not_configured;
 use kingbus_platform::os;
 use kingbus_schema::{History, Selection, SourceTraits};
 use kingbus_sink::needs::Needs;
 use kingbus_sink::worker::TICK_MS;
-use kingbus_sink::{Config, LEASE_MS, TRANSIT_MS_MAX, check_name, initialize, merge, requests};
+use kingbus_sink::{
+    Config, LEASE_MS, TRANSIT_MS_MAX, check_name, hidden, initialize, merge, requests, unlogged,
+};
 use tokio::time::{sleep, timeout};
 
 use super::sink_details::{describe, load};
@@ -58,7 +61,7 @@ pub(crate) async fn create(port: &Port, new: NewSink) -> Result<SinkDetails, Fai
         settings,
     } = new;
     check_name(&name)?;
-    checked_history(port, &settings).await?;
+    let history = checked_history(port, &settings).await?;
     let mut settings = merge(&SinkSettings::default(), &settings)?;
     initialize(&mut settings);
     let generates = settings.url.is_some() && settings.secret.is_none();
@@ -68,6 +71,8 @@ pub(crate) async fn create(port: &Port, new: NewSink) -> Result<SinkDetails, Fai
     let position = resolve(&streams, after.as_deref().unwrap_or("latest")).await?;
     let start = checkpoint(&streams, position, snapshot.then_some(&config)).await?;
     let source = inspect_source(port).await;
+    let filters = binlog_filters(source.as_ref());
+    unlogged::check(&config.stream.filter, filters, history.as_deref())?;
     streams
         .node
         .change_cdc(CdcChange::AddSink(name.clone(), definition, start))
@@ -108,6 +113,14 @@ pub(crate) async fn plan_change(
     let (stored, old) = load(port, name).await?;
     let (definition, new) = define(port, name, merge(&old.settings, changed)?).await?;
     let history = checked_history(port, changed).await?;
+    let reveal = changed.reveal.as_deref().unwrap_or_default();
+    let selections = [&stored.selection(&old), &stored.selection(&new)];
+    hidden::check_edit(name, selections, reveal, history.as_deref())?;
+    if !selections[1].gained_over(selections[0]).is_empty() {
+        let source = inspect_source(port).await;
+        let filters = binlog_filters(source.as_ref());
+        unlogged::check(selections[1], filters, history.as_deref())?;
+    }
     let update = requests::configure(
         &stored,
         &old,
@@ -243,7 +256,7 @@ pub(crate) async fn define(
     Ok(sinks::define(name, settings, &port.keys).await?)
 }
 
-/// Returns the schema history, once the names in new column rules have been checked against it.
+/// Returns the schema history, once the names in new patterns have been checked against it.
 async fn checked_history(
     port: &Port,
     changed: &SinkSettings,
@@ -254,9 +267,15 @@ async fn checked_history(
         .await
         .unwrap_or_default();
     if let Some(history) = &history {
-        requests::check_column_names(changed, history)?;
+        hidden::check_patterns(changed, history)?;
     }
     Ok(history)
+}
+
+fn binlog_filters(source: Option<&Observation>) -> &str {
+    source
+        .and_then(|seen| seen.binlog_filters.as_deref())
+        .unwrap_or_default()
 }
 
 async fn require_query_server(port: &Port) -> Result<(), Refusal> {

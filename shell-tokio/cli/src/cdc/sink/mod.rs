@@ -53,6 +53,9 @@ pub(crate) enum SinkCommand {
         /// Restore the default of these options, such as 'tls,partitions'
         #[arg(long, value_name = "OPTIONS", value_delimiter = ',', value_parser = setting_name)]
         unset: Option<Vec<String>>,
+        /// Accept that the change publishes these hidden tables or columns, such as 'shop.users.email'
+        #[arg(long, value_name = "PATTERNS")]
+        reveal: Option<String>,
         #[command(flatten)]
         settings: Box<SettingsArgs>,
     },
@@ -161,25 +164,20 @@ impl SinkCommand {
             SinkCommand::Set {
                 sink,
                 unset,
+                reveal,
                 settings,
             } => {
                 let body = SinkSettings {
                     unset,
+                    reveal,
                     ..settings.body()?
                 };
                 if is_unset(&body) {
                     bail!("Nothing to change. Give an option.");
                 }
-                let details = || sink.details().and_then(|details| Ok(details.parse()?));
-                let before = details();
                 sink.change(endpoints::CHANGE_SINK.body(&body), "Changed")?;
                 // The change has succeeded, even if its consequences cannot be shown.
-                if let Ok(before) = before {
-                    for text in text::dropped_rules(&before.settings, &body) {
-                        warn(&text);
-                    }
-                }
-                if let Ok(details) = details() {
+                if let Ok(details) = sink.details().and_then(|details| Ok(details.parse()?)) {
                     consequences(&body, details)
                         .iter()
                         .for_each(|text| warn(text));

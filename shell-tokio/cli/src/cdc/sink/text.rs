@@ -14,30 +14,21 @@ use crate::status::text::table;
 const TABLES_SHOWN_MAX: usize = 50;
 
 pub(super) fn list(all: Vec<SinkStatus>) -> String {
-    let rows = all.into_iter().map(
-        |SinkStatus {
-             name,
-             destination,
-             state,
-             node,
-             report,
-             tables,
-             snapshot_error,
-             tracks_tables,
-             ..
-         }| {
-            [
-                name,
-                destination,
-                state.to_string(),
-                node.map(|id| id.to_string()).unwrap_or_default(),
-                span(report.lag_ms / 1_000),
-                report.records_per_s.to_string(),
-                summarize(&tables, tracks_tables).to_owned(),
-                report.error.or(snapshot_error).unwrap_or_default(),
-            ]
-        },
-    );
+    let rows = all.into_iter().map(|sink| {
+        [
+            sink.name.clone(),
+            sink.destination.clone(),
+            sink.state_text().to_owned(),
+            sink.node.map(|id| id.to_string()).unwrap_or_default(),
+            span(sink.report.lag_ms / 1_000),
+            sink.report.records_per_s.to_string(),
+            summarize(&sink.tables, sink.tracks_tables).to_owned(),
+            sink.report
+                .error
+                .or(sink.snapshot_error)
+                .unwrap_or_default(),
+        ]
+    });
     table(
         [
             "SINK",
@@ -134,35 +125,6 @@ pub(super) fn consequences(changed: &SinkSettings, details: SinkDetails) -> Vec<
         warnings.push(text.to_owned());
     }
     warnings
-}
-
-/// Names the column patterns that a new list leaves out, since the operator may have meant to add to it.
-pub(super) fn dropped_rules(old: &SinkSettings, changed: &SinkSettings) -> Vec<String> {
-    fn patterns(list: &str) -> Vec<&str> {
-        let patterns = list.split(',').filter_map(|rule| rule.split('=').next());
-        patterns
-            .map(str::trim)
-            .filter(|one| !one.is_empty())
-            .collect()
-    }
-    let lists = [
-        ("exclude", &old.exclude_columns, &changed.exclude_columns),
-        ("include", &old.include_columns, &changed.include_columns),
-        ("mask", &old.mask_columns, &changed.mask_columns),
-    ];
-    let warnings = lists.into_iter().filter_map(|(option, old, new)| {
-        let kept = patterns(new.as_deref()?);
-        let mut dropped = patterns(old.as_deref()?);
-        dropped.retain(|pattern| !kept.contains(pattern));
-        (!dropped.is_empty()).then(|| {
-            format!(
-                "--{option}-columns replaces the whole list, so it no longer has {}. Hidden values may \
-                 now be delivered. To add a pattern, repeat the others.",
-                dropped.join(",")
-            )
-        })
-    });
-    warnings.collect()
 }
 
 fn table_states(mut tables: Vec<SinkTable>) -> String {

@@ -1,0 +1,400 @@
+//! Extends exclusions and column rules to tables that may have the same data under another name.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::columns::ColumnRule;
+use super::{Selection, TablePattern, Treatment, shadow};
+use crate::lineage::folded;
+use crate::provenance::Fact;
+use crate::{Name, Renames};
+
+impl Selection {
+    /// Applies the renames and copies that are known at transaction `number`.
+    pub fn follow_renames(&mut self, renames: &Renames, number: u64) {
+        if self.has_exclusions() {
+            if !self.renames.shares_renames(renames) {
+                self.successors = Arc::new(renames.successors());
+            }
+            self.renames.clone_from(renames);
+            self.renamed_until = number;
+        }
+    }
+
+    /// Returns the excluded table that this one was renamed or copied from, or will be renamed to, unless
+    /// an inclusion names this one without wildcards.
+    pub fn excluded_relative(&self, table: &Name) -> Option<Name> {
+        if self.excluded.is_empty() || self.names_table(table) {
+            return None;
+        }
+        self.excluded_ancestor(table)
+            .or_else(|| self.excluded_successor(table))
+    }
+
+    fn excluded_ancestor(&self, table: &Name) -> Option<Name> {
+        let mut seen = BTreeSet::from([table]);
+        let mut pending = vec![table];
+        while let Some(name) = pending.pop() {
+            for (parent, number) in self.renames.parents(name, self.renamed_until) {
+                // Swapping in a table that was built under an excluded name is a usual migration.
+                let is_cutover = shadow::originals(&parent.1).any(|original| original == name.1);
+                let was_vacated = self.successors_of(name).any(|(_, from)| *from <= number);
+                if is_cutover || was_vacated || !seen.insert(parent) {
+                    continue;
+                }
+                if self.excludes(&parent.0, &parent.1) {
+                    return Some(parent.clone());
+                }
+                pending.push(parent);
+            }
+        }
+        None
+    }
+
+    /// A pattern such as `*_old` is for what migrations leave behind, which was wanted until then.
+    fn excluded_successor(&self, table: &Name) -> Option<Name> {
+        self.names_after(table, self.renamed_until)
+            .into_iter()
+            .skip(1)
+            .find(|later| {
+                self.excluded.iter().any(|pattern| {
+                    (pattern.table.literal().is_some() || pattern.table.matches_all())
+                        && pattern.caseless().matches(&later.0, &later.1)
+                })
+            })
+    }
+
+    /// Returns the strictest rule for a name that one of these columns or their table gets later, also in a
+    /// table that theirs has split off from. It comes with that name.
+    pub(super) fn later_rule(
+        &self,
+        table: &Name,
+        columns: &[&String],
+    ) -> Option<(&Treatment, String)> {
+        let mut found = Vec::new();
+        for (tables, after) in self.later_relatives(table) {
+            let later = |column: &&String| self.renames.later_column_names(&tables, column, after);
+            let names = BTreeSet::from_iter(columns.iter().flat_map(later));
+            // The rules for the first table under these names have been applied already.
+            let is_renamed = |name: &String| !columns.contains(&name);
+            for rule in self.hiding_rules() {
+                let Some(name) = names.iter().find(|name| rule.column.matches(name)) else {
+                    continue;
+                };
+                let pattern = rule.table.caseless();
+                let mut tables = tables.iter().skip(usize::from(!is_renamed(name)));
+                if let Some((database, table)) = tables.find(|one| pattern.covers(&one.0, &one.1)) {
+                    found.push((&rule.treatment, format!("{database}.{table}.{name}")));
+                }
+            }
+        }
+        found.into_iter().max()
+    }
+
+    /// Returns the [later names](Self::names_after) of a table, and those of each table that it was
+    /// renamed or copied from or is a shadow table of, each with the transaction after which they count.
+    pub(super) fn later_relatives(&self, table: &Name) -> Vec<(Vec<Name>, u64)> {
+        let mut starts = vec![(table.clone(), self.renamed_until)];
+        let mut next = 0;
+        while let Some((name, after)) = starts.get(next).cloned() {
+            let parents = self.renames.parents(&name, self.renamed_until);
+            let parents = parents.map(|(parent, from)| (parent.clone(), from.saturating_sub(1)));
+            let originals =
+                shadow::originals(&name.1).map(|table| ((name.0.clone(), table.into()), after));
+            for (relative, after) in parents.chain(originals) {
+                if starts.iter().all(|(known, _)| *known != relative) {
+                    starts.push((relative, after));
+                }
+            }
+            next += 1;
+        }
+        let starts = starts.into_iter();
+        starts
+            .map(|(name, after)| (self.names_after(&name, after), after))
+            .collect()
+    }
+
+    /// Returns the rules of older tables that also apply to this one's columns of the same name. The binlog
+    /// does not say where the rows of a new table come from.
+    pub(super) fn namesake_rules<'a>(
+        &'a self,
+        table: &Name,
+    ) -> impl Iterator<Item = &'a ColumnRule> + use<'a> {
+        let created = self.renames.since(table, Fact::Created);
+        let created = created.filter(|_| !self.names_table(table));
+        self.hiding_rules().filter(move |rule| {
+            let ruled = rule.table.literal();
+            let ruled = ruled.and_then(|name| self.renames.since(&name, Fact::Created));
+            created.is_some() && ruled <= created && !rule.column.matches_all()
+        })
+    }
+
+    /// Whether a table's columns get the rules of other tables by their names.
+    pub fn may_inherit_by_name(&self, table: &Name) -> bool {
+        self.has_column_rules() && self.namesake_rules(table).next().is_some()
+    }
+
+    /// Returns a table's name, followed by those that it is renamed to after transaction `after`.
+    fn names_after(&self, table: &Name, after: u64) -> Vec<Name> {
+        let mut names = vec![(table, after)];
+        let mut next = 0;
+        while let Some(&(name, after)) = names.get(next) {
+            for (later, from) in self.successors_of(name).filter(|(_, from)| *from > after) {
+                if names.iter().all(|(known, _)| *known != later) {
+                    names.push((later, *from));
+                }
+            }
+            next += 1;
+        }
+        names.into_iter().map(|(name, _)| name.clone()).collect()
+    }
+
+    fn successors_of<'a>(
+        &'a self,
+        table: &Name,
+    ) -> impl Iterator<Item = &'a (Name, u64)> + use<'a> {
+        self.successors.get(&folded(table)).into_iter().flatten()
+    }
+
+    pub(super) fn hiding_rules(&self) -> impl Iterator<Item = &ColumnRule> {
+        self.columns
+            .iter()
+            .filter(|rule| rule.treatment != Treatment::Include)
+    }
+
+    /// Whether an inclusion without wildcards asks for this table.
+    pub(super) fn names_table(&self, (database, table): &Name) -> bool {
+        let names = |one: &TablePattern| one.literal().is_some() && one.matches(database, table);
+        self.included.iter().any(names)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::merge::tests::{ddl, name, read, tracked};
+    use crate::{Author, History, Selection, Statement};
+
+    /// A statement that ends with `SELECT` stands for the text that the server logs for it, and one with
+    /// backticks for a dump.
+    fn history_after(script: &str) -> History {
+        let mut history = tracked(&[
+            ("cards", "id INT PRIMARY KEY, pan TEXT, holder TEXT"),
+            ("orders", "id INT PRIMARY KEY, pan TEXT, item TEXT"),
+        ]);
+        for (number, text) in (12..).zip(script.split_terminator("; ")) {
+            let statement = Statement {
+                database: "d".into(),
+                text: text.trim_end_matches(" SELECT").into(),
+                is_filled: text.ends_with(" SELECT"),
+                author: if text.contains('`') {
+                    Author::Either
+                } else {
+                    Author::Client
+                },
+                ..Statement::default()
+            };
+            history.track(number, &statement);
+        }
+        history.reloaded(6)
+    }
+
+    fn selection(tables: &str, columns: &str, history: &History, number: u64) -> Selection {
+        let tables: Selection = tables.parse().expect("valid");
+        let mut selection = tables.without_columns(columns).expect("valid");
+        selection.follow_renames(history.renames(), number);
+        selection
+    }
+
+    #[test]
+    fn new_table_hides_a_column_with_the_name_of_a_hidden_one() {
+        for (script, table, is_hidden) in [
+            ("CREATE TABLE x (total INT, Pan TEXT)", "x", true),
+            ("CREATE TABLE _x_old (pan TEXT)", "_x_old", true),
+            ("CREATE TABLE y (pan TEXT); RENAME TABLE y TO x", "x", true),
+            (
+                "CREATE TABLE y (pan TEXT); CREATE TABLE x LIKE y",
+                "x",
+                true,
+            ),
+            (
+                "CREATE TABLE y (pan TEXT); ALTER TABLE y CHANGE pan PAN INT",
+                "y",
+                true,
+            ),
+            ("CREATE TABLE named (pan TEXT)", "named", false),
+            ("", "orders", false),
+            ("CREATE TABLE x LIKE orders", "x", false),
+            ("RENAME TABLE orders TO x", "x", false),
+            (
+                "DROP TABLE orders; CREATE TABLE orders (pan TEXT)",
+                "orders",
+                false,
+            ),
+            (
+                "CREATE TABLE y (pan TEXT); RENAME TABLE orders TO x, y TO orders",
+                "orders",
+                false,
+            ),
+            ("CREATE TABLE _orders_new (pan TEXT)", "_orders_new", false),
+        ] {
+            let rules = selection(
+                "d.*,d.named",
+                "d.cards.pan",
+                &history_after(script),
+                u64::MAX,
+            );
+            assert_eq!(
+                rules.excludes_column("d", table, "pan"),
+                is_hidden,
+                "{script}"
+            );
+            assert!(!rules.excludes_column("d", table, "total"), "{script}");
+        }
+    }
+
+    #[test]
+    fn table_that_is_older_than_the_hidden_one_is_no_copy_of_it() {
+        let history =
+            history_after("CREATE TABLE a (x INT); CREATE TABLE b (x INT); CREATE TABLE c (x INT)");
+        let rules = selection("", "d.b.x", &history, u64::MAX);
+        assert!(!rules.excludes_column("d", "a", "x") && rules.excludes_column("d", "c", "x"));
+    }
+
+    #[test]
+    fn table_that_appears_without_ddl_is_new() {
+        let mut history = tracked(&[("cards", "pan TEXT")]);
+        history.reject(12, &name("written"));
+        read(
+            &mut history,
+            13,
+            &[("cards", "pan TEXT"), ("idle", "pan TEXT")],
+        );
+        let rules = selection("", "d.cards.pan", &history, u64::MAX);
+        assert!(rules.excludes_column("d", "written", "pan"));
+        assert!(rules.excludes_column("d", "idle", "pan"));
+    }
+
+    #[test]
+    fn column_list_covers_a_table_that_is_created_from_a_query() {
+        let history = history_after("CREATE TABLE x (id INT, holder TEXT) SELECT");
+        let mut rules = Selection::default()
+            .only_columns("d.cards.id")
+            .expect("valid");
+        rules.follow_renames(history.renames(), u64::MAX);
+        assert!(
+            rules.excludes_column("d", "x", "holder") && !rules.excludes_column("d", "x", "id")
+        );
+    }
+
+    #[test]
+    fn exclusion_follows_renames_and_copies_but_not_a_swap() {
+        for (script, table, is_hidden) in [
+            ("RENAME TABLE cards TO x", "x", true),
+            ("ALTER TABLE cards RENAME y; RENAME TABLE y TO x", "x", true),
+            (
+                "CREATE TABLE y LIKE cards; CREATE TABLE x LIKE y",
+                "x",
+                true,
+            ),
+            (
+                "RENAME TABLE cards TO _cards_del; RENAME TABLE _cards_del TO x",
+                "x",
+                true,
+            ),
+            (
+                "CREATE TABLE x (id INT, pan TEXT, holder TEXT, n INT) SELECT",
+                "x",
+                true,
+            ),
+            ("CREATE TABLE x (holder TEXT) SELECT", "x", true),
+            (
+                "CREATE TABLE `x` (id INT, pan TEXT, holder TEXT)",
+                "x",
+                true,
+            ),
+            ("CREATE TABLE `x` (id INT, pan TEXT)", "x", false),
+            ("CREATE TABLE x (id INT) SELECT", "x", false),
+            ("CREATE TABLE x (id INT, item TEXT) SELECT", "x", false),
+            ("RENAME TABLE cards TO named", "named", false),
+            ("RENAME TABLE orders TO x, tmp TO orders", "orders", false),
+            (
+                "RENAME TABLE orders TO x; RENAME TABLE tmp TO orders",
+                "orders",
+                false,
+            ),
+            (
+                "DROP TABLE orders; RENAME TABLE _orders_new TO orders",
+                "orders",
+                false,
+            ),
+        ] {
+            let tables = "d.*,d.named,!d.cards,!d.tmp*,!*._*_new";
+            let rules = selection(tables, "", &history_after(script), u64::MAX);
+            assert_eq!(!rules.permits("d", table), is_hidden, "{script}");
+        }
+    }
+
+    #[test]
+    fn rules_cover_earlier_names() {
+        let cutover = "ALTER TABLE _cards_gho CHANGE pan secret TEXT; \
+                       RENAME TABLE cards TO _cards_del, _cards_gho TO cards";
+        for (script, rule) in [
+            (
+                "ALTER TABLE cards RENAME COLUMN pan TO secret",
+                "d.cards.secret",
+            ),
+            ("RENAME TABLE cards TO X", "d.X.pan"),
+            (
+                "ALTER TABLE cards CHANGE pan a TEXT, RENAME x; ALTER TABLE x CHANGE a secret TEXT",
+                "d.x.secret",
+            ),
+            (cutover, "d.cards.secret"),
+        ] {
+            let history = history_after(script);
+            for number in [11, 11 + u64::from(script == cutover)] {
+                let rules = selection("", rule, &history, number);
+                assert!(rules.may_exclude_columns("d", "cards"), "{script}");
+                assert!(rules.excludes_column("d", "cards", "pan"), "{script}");
+                assert!(!rules.excludes_column("d", "cards", "holder"), "{script}");
+                assert!(!rules.excludes_column("d", "orders", "pan"), "{script}");
+            }
+        }
+        let history = history_after("RENAME TABLE cards TO cards_old");
+        assert!(!selection("!d.cards_old", "", &history, 11).permits("d", "cards"));
+        assert!(selection("!d.*_old", "", &history, 11).permits("d", "cards"));
+    }
+
+    #[test]
+    fn rule_for_a_later_name_covers_earlier_copies_and_expressions() {
+        let history = history_after(
+            "ALTER TABLE cards ADD login TEXT AS (lower(pan)); CREATE TABLE copy LIKE cards; \
+             ALTER TABLE cards DROP login; ALTER TABLE cards RENAME COLUMN pan TO secret, RENAME vault",
+        );
+        for (number, table, column) in [
+            (12, "cards", "login"),
+            (20, "copy", "pan"),
+            (20, "copy", "login"),
+        ] {
+            let rules = selection("", "d.vault.secret", &history, number);
+            assert!(rules.may_exclude_columns("d", table), "{table}");
+            assert!(
+                rules.excludes_column("d", table, column),
+                "{table}.{column}"
+            );
+            assert!(!rules.excludes_column("d", table, "holder"), "{table}");
+        }
+    }
+
+    #[test]
+    fn rule_covers_the_name_before_an_unlogged_rename_but_not_a_reused_one() {
+        let mut history = tracked(&[("t", "id INT, tax_id TEXT")]);
+        read(&mut history, 20, &[("t", "id INT, ssn TEXT")]);
+        assert!(selection("", "d.t.ssn", &history, 15).excludes_column("d", "t", "tax_id"));
+        ddl(
+            &mut history,
+            22,
+            "ALTER TABLE t RENAME COLUMN id TO secret, ADD id INT",
+        );
+        assert!(!selection("", "d.t.secret", &history, 23).excludes_column("d", "t", "id"));
+    }
+}

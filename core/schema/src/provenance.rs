@@ -1,0 +1,223 @@
+//! Remembers which tables were created and which tables and columns were dropped. A new table may be a copy
+//! of one with hidden data, and a pattern for something that was dropped is not misspelled.
+//!
+//! These facts are stored in the [lineage](super::lineage) as inputs of the column without a name, which
+//! no table has and cluster version 6 therefore ignores.
+
+use std::collections::BTreeSet;
+
+use super::cursor::Cursor;
+use super::filter::shadow;
+use super::history::State;
+use super::lineage::Origin;
+use super::{Author, Ddl, DdlKind, Definition, History, Name, Renames, Statement, fold_case};
+
+/// Limit on the tables that one `CREATE TABLE ... SELECT` is taken to copy.
+const ORIGINALS_MAX: usize = 64;
+
+/// More tables with the same columns are shards or periods rather than copies.
+const TWINS_MAX: usize = 8;
+
+/// Limit on the tables of a database that are compared with each new one.
+const COMPARED_MAX: usize = 10_000;
+
+#[derive(Clone, Copy)]
+pub(crate) enum Fact<'a> {
+    /// The name is new, and the table's rows can come from anywhere.
+    Created,
+    /// Of a database, the name of the table is empty.
+    Dropped,
+    /// In lower case.
+    DroppedColumn(&'a str),
+}
+
+impl Fact<'_> {
+    /// The name of a column cannot end with a space.
+    fn stored(self) -> Origin {
+        let input = match self {
+            Fact::Created => "created ".to_owned(),
+            Fact::Dropped => "dropped ".to_owned(),
+            Fact::DroppedColumn(column) => format!("dropped {column} "),
+        };
+        Origin::Input {
+            column: String::new(),
+            input,
+        }
+    }
+}
+
+impl Renames {
+    /// Records what DDL creates and drops. `before` does not have the statement yet.
+    pub fn follow_tables(
+        &mut self,
+        number: u64,
+        ddl: &Ddl<'_>,
+        statement: &Statement<'_>,
+        before: &History,
+    ) {
+        match ddl {
+            Ddl::Create {
+                table,
+                like: Some(original),
+                ..
+            } => self.pass_on_creation(original, table, before),
+            Ddl::Create {
+                table,
+                if_missing,
+                body,
+                ..
+            } => {
+                if *if_missing && before.now(table) != State::Absent {
+                    return;
+                }
+                self.note_table(number, table, before);
+                // A dump has the layout of SHOW CREATE TABLE.
+                let is_dump = statement.author != Author::Client && before.is_new_name(table);
+                if (statement.is_filled || is_dump)
+                    && let Some(created) = before.created(table, *body, statement)
+                {
+                    let originals = if statement.is_filled {
+                        before.possible_originals(&table.0, &created)
+                    } else {
+                        before.twins(table, &created)
+                    };
+                    for original in originals {
+                        self.lineage
+                            .add(number, table, Origin::Copy(original.clone()));
+                    }
+                }
+            }
+            Ddl::DropDatabase(name) => {
+                self.note(number, &(name.clone(), String::new()), Fact::Dropped);
+            }
+            Ddl::Alter { table, clauses, .. } => {
+                for column in clauses.list().filter_map(dropped_column) {
+                    self.note(number, table, Fact::DroppedColumn(&fold_case(column)));
+                }
+            }
+            _ => {}
+        }
+        for effect in ddl.effects() {
+            if effect.kind == DdlKind::Drop {
+                self.note(number, &effect.table, Fact::Dropped);
+            } else if let (Some(old), None) = (&effect.from, &effect.to) {
+                self.pass_on_creation(old, &effect.table, before);
+            }
+        }
+    }
+
+    /// Records a table that has appeared without DDL in the binlog, if `history` is known to be missing it.
+    pub fn note_unlogged_table(&mut self, number: u64, table: &Name, history: &History) {
+        if history.knows_all_of(&table.0) {
+            self.note_table(number, table, history);
+        }
+    }
+
+    /// Returns the first transaction of a fact.
+    pub(crate) fn since(&self, table: &Name, fact: Fact<'_>) -> Option<u64> {
+        self.lineage.since(table, fact.stored())
+    }
+
+    fn note_table(&mut self, number: u64, table: &Name, before: &History) {
+        if before.is_new_name(table) {
+            self.note(number, table, Fact::Created);
+        }
+    }
+
+    fn pass_on_creation(&mut self, from: &Name, to: &Name, before: &History) {
+        if let Some(number) = self.since(from, Fact::Created) {
+            self.note_table(number, to, before);
+        }
+    }
+
+    fn note(&mut self, number: u64, table: &Name, fact: Fact<'_>) {
+        self.lineage.add(number, table, fact.stored());
+    }
+}
+
+impl History {
+    pub(crate) fn note_unlogged_table(&mut self, number: u64, table: &Name) {
+        if self.knows_all_of(&table.0) && self.is_new_name(table) {
+            self.renames.note(number, table, Fact::Created);
+        }
+    }
+
+    /// A table that is loaded again or migrated is not new, and neither is one from before the first read.
+    fn is_new_name(&self, name @ (database, table): &Name) -> bool {
+        let exists =
+            |original: &str| self.now(&(database.clone(), original.into())) != State::Absent;
+        !self.awaits_first_read
+            && !self.tables.contains_key(&self.key(name))
+            && !shadow::originals(table).any(exists)
+    }
+
+    /// The binlog does not have the query of a `CREATE TABLE ... SELECT`. Returns the tables that have all of
+    /// its columns, or all of whose columns it has, those of the same database first.
+    fn possible_originals(&self, database: &str, created: &Definition) -> Vec<&Name> {
+        let columns = column_names(created);
+        let is_possible = |other: &Definition| {
+            let others = column_names(other);
+            let key = other.key_names().unwrap_or_default();
+            // Almost every table has an `id`.
+            let shares_values = columns
+                .intersection(&others)
+                .any(|name| !key.contains(name));
+            columns == others
+                || shares_values && (columns.is_subset(&others) || others.is_subset(&columns))
+        };
+        let possible = self
+            .definitions()
+            .filter(|(_, definition)| definition.is_some_and(is_possible));
+        let mut names = Vec::from_iter(possible.map(|(name, _)| name));
+        names.sort_by_key(|name| name.0 != database);
+        names.truncate(ORIGINALS_MAX);
+        names
+    }
+
+    /// Returns the other tables of a database that have the same columns in the same order.
+    fn twins(&self, table: &Name, created: &Definition) -> Vec<&Name> {
+        let (database, _) = self.key(table);
+        let is_twin = |other: &Definition| {
+            other.columns.len() == created.columns.len()
+                && other
+                    .columns
+                    .iter()
+                    .zip(&created.columns)
+                    .all(|(a, b)| a.name == b.name)
+        };
+        let others = self.tables.range((database.clone(), String::new())..);
+        let others = others
+            .take_while(|(name, _)| name.0 == database)
+            .take(COMPARED_MAX);
+        let twins = others.filter(|(_, states)| {
+            states
+                .last()
+                .and_then(|(_, state)| state.known())
+                .is_some_and(is_twin)
+        });
+        let names = Vec::from_iter(twins.map(|(name, _)| name).take(TWINS_MAX + 1));
+        if names.len() > TWINS_MAX {
+            Vec::new()
+        } else {
+            names
+        }
+    }
+}
+
+/// Omits the primary key that MySQL generates.
+fn column_names(definition: &Definition) -> BTreeSet<String> {
+    let names = definition
+        .columns
+        .iter()
+        .map(|column| fold_case(&column.name));
+    names.filter(|name| name != "my_row_id").collect()
+}
+
+fn dropped_column(mut clause: Cursor<'_>) -> Option<&str> {
+    clause.require(&["DROP COLUMN", "DROP"])?;
+    clause.take("IF EXISTS");
+    let column = clause.unqualified()?;
+    clause.take_any(&["RESTRICT", "CASCADE"]);
+    // `DROP INDEX name` has another word.
+    clause.0.is_empty().then_some(column)
+}
