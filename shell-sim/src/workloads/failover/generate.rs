@@ -96,6 +96,9 @@ pub(super) fn profile(schedule: &mut Schedule, rng: &mut Rng) {
     add_people(schedule);
     add_lockouts(schedule);
     add_dba(schedule);
+    // With a hook there is always a fence, so a failover must not need the consent to data loss.
+    let has_hook = FENCE_HOOK.get(&schedule.settings);
+    REQUIRES_FENCE.set(&mut schedule.settings, has_hook);
 }
 
 /// Adds changes that kingbus is not told of. Roles change last, when the servers are steady.
