@@ -9,6 +9,12 @@ pub const GENERAL: &[&str] = &[
     "An alert is raised if the newest backup is eight days old, unless archive.backup_interval is set.",
     "`failover enable` keeps the options that you omit, and `source set` keeps --semi-sync=false.",
     "Once the upgrade is finalized, a new source that has a semi-sync replica needs an explicit --semi-sync.",
+    "Each MySQL server's CA is recorded. If it changes, the password is withheld until `kingbus source \
+     accept-ca`. An address that moves between servers other than the candidates needs --ssl-ca.",
+    "An alert is raised for a server that sends no CA, a node without an admin token, a bucket without a \
+     key, and an encrypted source without disk_encrypted = true. A new one of each is refused.",
+    "`source prepare` needs --replica for each replica. `replicas attach` and `detach` need --replication-ca \
+     for a replica that verifies its source.",
 ];
 
 /// Returns the changes that concern a stream with this failover status.

@@ -1,7 +1,8 @@
 //! Decides what the configuration must protect. A new stream is refused, and a running one gets an alert,
 //! because stopping it would block commits on the source.
 
-use kingbus_api::facts::{BINLOG_ENCRYPTION, SourceVariables};
+use kingbus_api::facts::{BINLOG_ENCRYPTION, SourceFacts, SourceVariables};
+use kingbus_log::state::applied::Applied;
 use serde::{Deserialize, Serialize};
 
 pub const NO_ADMIN_TOKEN: &str = "there is no admin token, so every local user has full control. Set \
@@ -37,6 +38,20 @@ impl Protection {
         } else {
             None
         }
+    }
+
+    /// Like [`exposure`](Self::exposure), but only for a source that the stream did not already rely on.
+    pub(crate) fn refusal(self, source: &SourceFacts, applied: &Applied) -> Option<&'static str> {
+        let catalog = &applied.catalog;
+        let is_in_use = catalog.identity.as_ref().is_some_and(|previous| {
+            previous.server_uuid == source.server_uuid
+                || self.exposure(&previous.variables).is_some()
+        });
+        // A failover must complete.
+        let is_candidate = (catalog.source.as_ref())
+            .is_some_and(|one| catalog.failover_state.candidate(&one.server()).is_some());
+        let is_running = applied.file.is_some() && (is_in_use || is_candidate);
+        self.exposure(&source.variables).filter(|_| !is_running)
     }
 
     /// Returns the settings without which a new node does not start.

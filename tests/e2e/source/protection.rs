@@ -64,6 +64,15 @@ fn slow_encrypted_binlog_needs_an_encrypted_disk() {
     let mut cluster = Cluster::start(&scratch, 1);
     cluster.follow(source.port(), "earliest");
     wait_error(&cluster.nodes[0], "disk_encrypted");
+
+    // It is also refused in place of a source without encryption.
+    let mut plain = Server::start_version(&scratch, "plain", Version::V8_0, &[]);
+    cluster.follow(plain.port(), "earliest");
+    wait::until("a binlog file", || cluster.nodes[0].text("/first_file"));
+    plain.stop();
+    wait_error(&cluster.nodes[0], &plain.port().to_string());
+    cluster.follow(source.port(), "earliest");
+    wait_error(&cluster.nodes[0], "disk_encrypted");
     let without = fs::read_to_string(cluster.nodes[0].config()).expect("a configuration");
 
     cluster.nodes[0].configure("disk_encrypted = true");

@@ -101,13 +101,8 @@ impl IngestHandler<'_> {
     pub(super) fn validate(&self, facts: &SourceFacts) -> Result<(), Failure> {
         self.check_flavor(facts.flavor())
             .map_err(|error| error.to_string())?;
-        let exposure = self
-            .node
-            .config
-            .options
-            .protection
-            .exposure(&facts.variables);
-        if let Some(text) = exposure.filter(|_| self.node.applied.file.is_none()) {
+        let protection = self.node.config.options.protection;
+        if let Some(text) = protection.refusal(facts, &self.node.applied) {
             return Err(text.into());
         }
         match (self.source_start(), &self.node.applied.file) {
