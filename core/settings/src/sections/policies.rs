@@ -128,12 +128,16 @@ fn describe_policy(policy: Policy) -> Values {
         Some(ms) if ms % 1_000 == 0 => duration::exact(ms / 1_000),
         Some(ms) => format!("{ms} ms"),
     };
-    values(json!({
+    let mut keys = values(json!({
         "after": after,
         "promote": policy.promotes,
         "attach_old_source": policy.attaches,
-        "allow_data_loss": policy.allows_data_loss,
-    }))
+    }));
+    // Release 1.2 refuses a file that has this key.
+    if policy.allows_data_loss {
+        keys.insert("allow_data_loss".to_owned(), true.into());
+    }
+    keys
 }
 
 fn describe_limits(limits: Limits) -> Values {
