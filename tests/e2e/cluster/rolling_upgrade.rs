@@ -40,7 +40,8 @@ fn from_1_2_and_back_and_forward_again() {
         }
     }
     assert_version(&stage.cluster, Version::MINIMUM);
-    let settings = store_one_of_everything(&stage);
+    // 1.2 does not export this key.
+    let settings = store_one_of_everything(&stage).replace("allow_data_loss = false\n", "");
 
     for at in leader_last(&stage.cluster) {
         replace_binary(&mut stage, &load, at, &old);
