@@ -15,6 +15,13 @@ pub const GENERAL: &[&str] = &[
      key, and an encrypted source without disk_encrypted = true. A new one of each is refused.",
     "`source prepare` needs --replica for each replica. `replicas attach` and `detach` need --replication-ca \
      for a replica that verifies its source.",
+    "A sink stops, and a reader token is refused, if an exclusion or a column rule names something that does \
+     not exist. Check `kingbus sinks show`, and the server log for `a token names`.",
+    "Exclusions and column rules also cover copies and other names. A sink stops at a table that was renamed \
+     or copied from an excluded one, until its --tables name that table.",
+    "`changes --consumer` needs --save if its output is a pipe. A stream of only rows stops at a \
+     statement-format write.",
+    "`replicas compare` and drills need SHOW VIEW, TRIGGER and EVENT. Without them, they exit with 3.",
 ];
 
 /// Returns the changes that concern a stream with this failover status.
