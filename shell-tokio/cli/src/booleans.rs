@@ -7,9 +7,9 @@
 use std::ffi::OsString;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use clap::{Arg, ArgMatches, Error, value_parser};
+use clap::{Arg, ArgMatches, CommandFactory as _, Error, value_parser};
 
-use crate::help;
+use crate::{Cli, help};
 
 pub(crate) trait BooleanArg {
     /// The value needs its `=`, or the name in `sinks add --markers NAME` would be taken for it.
@@ -29,7 +29,16 @@ impl BooleanArg for Arg {
 /// Parses the arguments. Each `--switch=true` that clap rejects becomes `--switch`, and each
 /// `--switch=false` is dropped.
 pub fn parse(mut arguments: Vec<OsString>) -> Result<ArgMatches, Error> {
-    refuse_detached_values(&arguments)?;
+    if arguments
+        .iter()
+        .any(|word| word == "true" || word == "false")
+    {
+        refuse_detached_values(&arguments)?;
+    }
+    // Adding the help texts takes ten times as long as parsing.
+    if let Ok(matches) = Cli::command().try_get_matches_from(&arguments) {
+        return Ok(matches);
+    }
     loop {
         let error = match help::command().try_get_matches_from(&arguments) {
             Err(error) if error.kind() == ErrorKind::TooManyValues => error,

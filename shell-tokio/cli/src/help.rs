@@ -72,10 +72,11 @@ pub fn command() -> Command {
 
 /// Returns the examples of a command, such as `kingbus members add`, and of its subcommands.
 pub fn examples(path: &str) -> impl Iterator<Item = &'static str> {
-    let prefix = format!("{path} ");
-    EXAMPLES
-        .lines()
-        .filter(move |line| format!("{line} ").starts_with(&prefix))
+    let is_of_command = move |line: &&str| {
+        let rest = line.strip_prefix(path);
+        rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(' '))
+    };
+    EXAMPLES.lines().filter(is_of_command)
 }
 
 fn with_examples(parent: &str, command: Command) -> Command {
