@@ -125,7 +125,7 @@ impl Selection {
         self.hiding_rules().filter(move |rule| {
             let ruled = rule.table.literal();
             let ruled = ruled.and_then(|name| self.renames.since(&name, Fact::Created));
-            created.is_some() && ruled <= created && !rule.column.matches_all()
+            ruled < created && !rule.column.matches_all()
         })
     }
 
