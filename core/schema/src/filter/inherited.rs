@@ -51,8 +51,13 @@ impl Selection {
         None
     }
 
-    /// A pattern such as `*_old` is for what migrations leave behind, which was wanted until then.
+    /// A pattern such as `*_old` is for what migrations leave behind, which was wanted until then. So were the
+    /// rows of a table that another one replaces under its name.
     fn excluded_successor(&self, table: &Name) -> Option<Name> {
+        let mut parents = self.renames.parents(table, u64::MAX);
+        if parents.any(|(_, from)| from > self.renamed_until) {
+            return None;
+        }
         self.names_after(table, self.renamed_until)
             .into_iter()
             .skip(1)
@@ -362,6 +367,8 @@ mod tests {
         let history = history_after("RENAME TABLE cards TO cards_old");
         assert!(!selection("!d.cards_old", "", &history, 11).permits("d", "cards"));
         assert!(selection("!d.*_old", "", &history, 11).permits("d", "cards"));
+        let history = history_after("RENAME TABLE cards TO cards_old, orders TO cards");
+        assert!(selection("!d.cards_old", "", &history, 11).permits("d", "cards"));
     }
 
     #[test]
