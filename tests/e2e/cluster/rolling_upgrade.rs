@@ -40,8 +40,7 @@ fn from_1_2_and_back_and_forward_again() {
         }
     }
     assert_version(&stage.cluster, Version::MINIMUM);
-    // 1.2 does not export this key.
-    let settings = store_one_of_everything(&stage).replace("allow_data_loss = false\n", "");
+    let settings = store_one_of_everything(&stage);
 
     for at in leader_last(&stage.cluster) {
         replace_binary(&mut stage, &load, at, &old);

@@ -23,8 +23,10 @@
   {{- /* Lagging readers may use half of the rest. */ -}}
   {{- $_ := set $config "retain_grace_bytes" (dig "retain_grace_bytes" (div (mul $bytes (sub 100 $percent)) 200) $config) -}}
 {{- end -}}
-{{- /* The other limits apply to each stream, so only this one protects the volume. */ -}}
-{{- if and $percent (not (hasKey $config "retain_free_bytes")) -}}
+{{- /* The other limits apply to each stream, so only this one protects the volume. An upgrade does not add
+  it, because it could purge binlog. */ -}}
+{{- $installed := dig "data" "kingbus.toml" "retain_free_bytes" (lookup "v1" "ConfigMap" .Release.Namespace $name) -}}
+{{- if and $percent (contains "retain_free_bytes" $installed) (not (hasKey $config "retain_free_bytes")) -}}
   {{- $_ := set $config "retain_free_bytes" (min (div (include "kingbus.volumeBytes" . | int64) 5) 4294967296) -}}
 {{- end -}}
 data = "/var/lib/kingbus"
