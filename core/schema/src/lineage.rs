@@ -113,6 +113,20 @@ impl Lineage {
         Arc::make_mut(&mut self.0).retain(|(table, _), _| is_needed(table));
     }
 
+    /// Forgets all but the newest `count` of the origins that are `selected`.
+    pub(crate) fn keep_newest(&mut self, count: usize, selected: impl Fn(&Name, &Origin) -> bool) {
+        let entries = self
+            .0
+            .iter()
+            .filter(|((table, origin), _)| selected(table, origin));
+        let mut numbers = Vec::from_iter(entries.map(|(_, number)| *number));
+        numbers.sort_unstable();
+        if let Some(&last) = numbers.iter().nth_back(count) {
+            Arc::make_mut(&mut self.0)
+                .retain(|(table, origin), number| *number > last || !selected(table, origin));
+        }
+    }
+
     /// Takes the definition of a column, from its name on.
     fn add_inputs(&mut self, number: u64, table: &Name, mut at: Cursor<'_>) {
         let Some(column) = at.unqualified().map(fold_case) else {

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use super::cursor::Cursor;
 use super::filter::shadow;
 use super::history::State;
-use super::lineage::Origin;
+use super::lineage::{Origin, folded};
 use super::{Author, Ddl, DdlKind, Definition, History, Name, Renames, Statement, fold_case};
 
 /// Limit on the tables that one `CREATE TABLE ... SELECT` is taken to copy.
@@ -20,6 +20,9 @@ const TWINS_MAX: usize = 8;
 
 /// Limit on the tables of a database that are compared with each new one.
 const COMPARED_MAX: usize = 10_000;
+
+/// Limit on the facts about tables that are gone, each of which has up to two.
+const GONE_MAX: usize = 2_000;
 
 #[derive(Clone, Copy)]
 pub(crate) enum Fact<'a> {
@@ -142,6 +145,18 @@ impl History {
         }
     }
 
+    /// Keeps an application that creates and drops tables all day from filling the history.
+    pub(crate) fn prune_facts(&mut self) {
+        if self.renames.lineage.len() <= GONE_MAX {
+            return;
+        }
+        let listed = BTreeSet::from_iter(self.tables.keys().map(folded));
+        let facts = [Fact::Created, Fact::Dropped].map(Fact::stored);
+        let is_gone =
+            |table: &Name, origin: &Origin| facts.contains(origin) && !listed.contains(table);
+        self.renames.lineage.keep_newest(GONE_MAX, is_gone);
+    }
+
     /// A table that is loaded again or migrated is not new, and neither is one from before the first read.
     fn is_new_name(&self, name @ (database, table): &Name) -> bool {
         let exists =
@@ -220,4 +235,23 @@ fn dropped_column(mut clause: Cursor<'_>) -> Option<&str> {
     clause.take_any(&["RESTRICT", "CASCADE"]);
     // `DROP INDEX name` has another word.
     clause.0.is_empty().then_some(column)
+}
+
+#[test]
+fn only_the_latest_of_many_dropped_tables_are_remembered() {
+    use crate::merge::tests::{ddl, name, tracked};
+
+    let mut history = tracked(&[]);
+    ddl(&mut history, 11, "CREATE TABLE kept (id INT)");
+    for n in 10..1_510 {
+        ddl(&mut history, 2 * n, &format!("CREATE TABLE t{n} (id INT)"));
+        ddl(&mut history, 2 * n + 1, &format!("DROP TABLE t{n}"));
+    }
+    history.forget_before(4_000);
+    assert_eq!(history.renames.lineage.len(), GONE_MAX + 1);
+    assert_eq!(
+        history.renames.since(&name("kept"), Fact::Created),
+        Some(11)
+    );
+    assert!(history.never_had(&name("t10"), None) && !history.never_had(&name("t1509"), None));
 }

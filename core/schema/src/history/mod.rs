@@ -384,6 +384,7 @@ impl History {
             states.drain(..begun.saturating_sub(1));
             !matches!(states[..], [(_, State::Absent)])
         });
+        self.prune_facts();
         self.prune_renames();
         Arc::make_mut(&mut self.cascading).retain(|key| {
             let mut states = self.tables.get(key).into_iter().flatten();
