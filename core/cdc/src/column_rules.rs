@@ -10,6 +10,7 @@ use kingbus_schema::{
     Ddl, Definition, History, Name, Renames, SchemaFollower, Selection, Statement, fold_case,
 };
 
+use crate::StreamOptions;
 use crate::error::TableError;
 use crate::table_cache::Scope;
 
@@ -21,12 +22,16 @@ pub(crate) struct SeenRenames {
     /// Without a history, renames from before the start of the stream are unknown.
     lacks_history: bool,
     history: Option<Arc<History>>,
+    /// Whether the stream has started without a history, which its spelling check needs.
+    awaits_spelling: bool,
+    typo: Option<String>,
 }
 
 impl SeenRenames {
-    pub(crate) fn new(renames: &Renames) -> SeenRenames {
+    pub(crate) fn new(options: &StreamOptions) -> SeenRenames {
         SeenRenames {
-            renames: renames.clone(),
+            renames: options.renames.clone(),
+            awaits_spelling: options.history.is_none(),
             ..SeenRenames::default()
         }
     }
@@ -89,9 +94,12 @@ impl Scope {
             && !(self.may_exclude_columns(name) && statement.scan().any(is_hidden))
     }
 
-    /// Fails if a sink's table is an excluded one under another name. It may also be wanted, so leaving it
-    /// out could lose rows.
+    /// Fails if a pattern is misspelled, or if a sink's table is an excluded one under another name. That may
+    /// also be wanted, so leaving it out could lose rows.
     pub(crate) fn check_table(&self, name: &Name) -> Result<(), TableError> {
+        if let Some(text) = &self.seen.typo {
+            return Err(TableError::Misspelled(text.clone()));
+        }
         if self.is_sink
             && let Some(excluded) = self.filter.excluded_relative(name)
         {
@@ -166,6 +174,11 @@ impl Scope {
             self.seen.schema_revision = Some(schema.revision());
             self.seen.renames.extend(history.renames());
             self.seen.history = schema.shared_history();
+            if std::mem::take(&mut self.seen.awaits_spelling) {
+                let enforced = [Some(&self.privileges), self.is_sink.then_some(&self.filter)];
+                let mut enforced = enforced.into_iter().flatten();
+                self.seen.typo = enforced.find_map(|one| one.clone().revealing_typo(history));
+            }
         }
         self.apply_renames(number);
     }

@@ -49,6 +49,8 @@ pub enum TableError {
          '!{table}' to exclude it too, or '{table}' to deliver it"
     )]
     RelativeOfExcluded { table: String, excluded: String },
+    #[error("{0}")]
+    Misspelled(String),
     #[error("the masked column {column} of {database}.{table} has a malformed value")]
     Unhashable {
         database: String,

@@ -49,7 +49,7 @@ impl Scope {
             folds_case,
             is_unattended: options.snapshot.is_some(),
             is_sink: options.events.is_some(),
-            seen: SeenRenames::new(&options.renames),
+            seen: SeenRenames::new(options),
         }
     }
 

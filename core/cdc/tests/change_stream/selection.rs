@@ -211,3 +211,25 @@ fn renamed_column_is_hidden_or_its_rows_are_withheld() {
         );
     }
 }
+
+#[test]
+fn typo_in_a_token_ends_a_stream_that_has_started_without_a_history() {
+    let store = Store::new(&[
+        query("CREATE DATABASE d"),
+        query("CREATE TABLE cards (id INT, v BLOB)"),
+        committed(&[insert("cards", [1], b"secret")]),
+    ]);
+    let mut changes = Changes::new(StreamOptions {
+        privileges: tables("d.*,!d.crads").filter,
+        ..tables("")
+    });
+    changes.share_history(store.history());
+    let mut all = Vec::new();
+    let error = store
+        .dump(Scn(2), &mut changes, &mut all)
+        .expect_err("it is misspelled");
+    assert!(
+        error.text.contains("d.crads does not exist") && all.is_empty(),
+        "{error:?}"
+    );
+}

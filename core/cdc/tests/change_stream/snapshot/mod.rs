@@ -85,7 +85,7 @@ impl World {
             }),
             events: self.is_sink.then_some(Encoding::Line),
             misses_cascades: self.is_sink,
-            ..super::tables("!d.excluded")
+            ..super::tables("!d.excluded*")
         });
     }
 
