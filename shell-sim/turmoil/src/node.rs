@@ -76,7 +76,7 @@ pub(crate) async fn run(world: World, node: usize, data: PathBuf) -> turmoil::Re
             keep_s: plan.keep_s,
             ..Archive::at("s3://model")?
         });
-        config.options.has_archive = true;
+        config.options.has_archive = plan.is_known;
         config.options.requires_archive = plan.is_required;
         (config.limits.bytes, config.limits.held_bytes) = (Some(0), 0);
     }

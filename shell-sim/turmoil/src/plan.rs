@@ -61,6 +61,8 @@ pub struct ArchivePlan {
     pub keep_s: Option<u64>,
     /// `archive.required`.
     pub is_required: bool,
+    /// Whether retention knows of the archive. Only a test of the oracle turns that off.
+    pub is_known: bool,
 }
 
 /// A turmoil host name.
@@ -214,6 +216,7 @@ impl Plan {
             encrypts: rng.chance(500_000),
             keep_s: *rng.pick(&[None, Some(1), Some(4)]),
             is_required: true,
+            is_known: true,
         });
         self
     }

@@ -132,18 +132,22 @@ fn archive_and_nodes_have_everything_whatever_the_storage_does() {
 
 #[test]
 fn nodes_that_need_not_wait_for_a_dead_archive_are_caught() {
-    let found = [true, false].map(|is_required| {
+    let found = [(true, true), (false, true), (false, false)].map(|(is_required, is_known)| {
         let mut plan = Plan::new(1).calm().with_archive();
         (plan.settings.transaction_bytes_max, plan.settings.commit_us) = (60_000, 30_000);
         plan.segment_bytes = 256 << 10;
         plan.archive = Some(ArchivePlan {
             fault_ppm: 1_000_000,
             is_required,
+            is_known,
             ..ArchivePlan::default()
         });
         play(plan).violation.map(|found| found.oracle)
     });
-    assert_eq!(found, [None, Some("archive_and_nodes_have_everything")]);
+    assert_eq!(
+        found,
+        [None, None, Some("archive_and_nodes_have_everything")]
+    );
 }
 
 /// The oracles must catch disks that acknowledge writes before they are durable.
