@@ -148,9 +148,10 @@ impl CopyCheck {
             } else {
                 ("not live", self.rewritten_keys(name, number, source, copy))
             };
-            let expected = |id: i32, number| {
-                // Once the two have been swapped, the rules of each apply to both.
-                let has_rules_of = |other: &str| other == name || source.has_swapped(name, number);
+            let expected = |id: i32, number, known_until| {
+                // The rules of each apply to both from a swap on, and before it if the sink knows of it.
+                let has_rules_of =
+                    |other: &str| other == name || source.has_swapped(name, known_until);
                 let pattern = config
                     .settings
                     .exclude_columns
@@ -174,12 +175,16 @@ impl CopyCheck {
             for id in keys {
                 let row = copy.rows.get(&(name.to_owned(), id.into()));
                 let value = row.map_or(&Value::Null, |row| &row.value);
+                let is_right = |later| {
+                    [later, u64::MAX]
+                        .iter()
+                        .any(|known| expected(id, later, *known) == *value)
+                };
                 let is_ahead = row.is_some_and(|row| row.number > number);
-                if !is_ahead && (number..=self.furthest).all(|later| expected(id, later) != *value)
-                {
+                if !is_ahead && !(number..=self.furthest).any(is_right) {
                     let text = format!(
                         "d.{name} is {state} at {number}, where row {id} is {}, but the copy has {row:?}",
-                        expected(id, number)
+                        expected(id, number, number)
                     );
                     return Err(Violation::new("a_copy_is_right_or_stale", text));
                 }
