@@ -178,7 +178,7 @@ bugs! {
     FailedRecordPassed = "failed-record-passed": "A sink's position passes a record that has failed.",
     LateMarkRepaired = "late-mark-repaired": "A read repairs a table that became stale after it started.",
     LeftoverRowsRepaired = "leftover-rows-repaired": "A read without markers repairs deleted rows.",
-    SwappedRulesCached = "swapped-rules-cached": "A table map keeps its column rules after a rename.",
+    RenamesIgnored = "renames-ignored": "Column rules do not follow a renamed table.",
     ResetPinIgnored = "reset-pin-ignored": "A purge ignores a consumer that has just moved back.",
     AddedTableLive = "added-table-live": "A table that joins a sink without a snapshot is live.",
     KafkaPositionIgnored = "kafka-position-ignored": "An exactly-once sink resumes at the stored position.",

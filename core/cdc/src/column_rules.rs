@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use kingbus_api::schema::TableDescription;
+use kingbus_base::injected::{Bug, injected};
 use kingbus_base::sql::Token;
 use kingbus_rows::table_map::{Column, Table};
 use kingbus_schema::filter::{TableRules, Treatment};
@@ -223,6 +224,9 @@ impl Scope {
     }
 
     fn apply_renames(&mut self, number: u64) {
+        if injected(Bug::RenamesIgnored) {
+            return;
+        }
         self.filter.follow_renames(&self.seen.renames, number);
         self.privileges.follow_renames(&self.seen.renames, number);
     }

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use kingbus_base::budget::Reservation;
-use kingbus_base::injected::{Bug, injected};
 use kingbus_binlog::Flavor;
 use kingbus_rows::Decimals;
 use kingbus_rows::image::Cell;
@@ -189,9 +188,7 @@ impl Tables {
     /// A rename can change a table's column rules, although its table map stays the same.
     pub(crate) fn follow_ddl(&mut self, ddl: &Ddl<'_>, statement: &Statement<'_>, number: u64) {
         self.scope.follow_ddl(ddl, statement, number);
-        if !injected(Bug::SwappedRulesCached) {
-            self.expire();
-        }
+        self.expire();
     }
 
     /// Has table maps parsed again, but keeps them for the current statement.

@@ -233,3 +233,21 @@ fn typo_in_a_token_ends_a_stream_that_has_started_without_a_history() {
         "{error:?}"
     );
 }
+
+#[test]
+fn cached_table_map_gets_the_rules_of_a_table_that_is_swapped_in() {
+    let store = Store::new(&[
+        committed(&[insert("t", [1], b"open")]),
+        query("RENAME TABLE t TO spare, u TO t"),
+        committed(&[insert("t", [2], b"secret")]),
+    ]);
+    let options = StreamOptions {
+        filter: without("d.u.v"),
+        ..tables("")
+    };
+    let text = store.read(0, options).expect("readable");
+    assert!(
+        text.contains("open") && text.contains(r#"{"id":2}"#) && !text.contains("secret"),
+        "{text}"
+    );
+}

@@ -51,8 +51,8 @@ impl Selection {
         None
     }
 
-    /// A pattern such as `*_old` is for what migrations leave behind, which was wanted until then. So were the
-    /// rows of a table that another one replaces under its name.
+    /// A pattern such as `*_old` is for what migrations leave behind, which was wanted until then. So
+    /// were the rows of a table that another one replaces under its name.
     fn excluded_successor(&self, table: &Name) -> Option<Name> {
         let mut parents = self.renames.parents(table, u64::MAX);
         if parents.any(|(_, from)| from > self.renamed_until) {
