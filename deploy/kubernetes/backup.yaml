@@ -13,6 +13,9 @@ spec:
   jobTemplate:
     spec:
       backoffLimit: 2
+      # With this exit code, a backup is stored, but it may not be exact.
+      podFailurePolicy:
+        rules: [{action: FailJob, onExitCodes: {operator: In, values: [3]}}]
       template:
         spec:
           restartPolicy: Never

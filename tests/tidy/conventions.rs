@@ -73,6 +73,18 @@ fn core_is_pure() {
 }
 
 #[test]
+fn the_cli_has_no_free_form_warning() {
+    let has_prefix = |line: &str| line.to_lowercase().contains(concat!("warning", ": {"));
+    let starts_text = |line: &str| line.to_lowercase().contains(concat!("\"warning", ": "));
+    none(
+        "use `Warning`, which says whether the result is still right",
+        lines_with(&files("shell-tokio/cli/src", ".rs"), |line| {
+            has_prefix(line) || starts_text(line)
+        }),
+    );
+}
+
+#[test]
 fn only_consensus_names_raft_rs() {
     let mut sources = files("core/node/src", ".rs");
     sources.retain(|(path, _)| !path.starts_with(root().join("core/node/src/consensus")));

@@ -34,3 +34,4 @@ pub mod streams;
 mod string_enum;
 pub mod timeline;
 pub mod upgrade_changes;
+pub mod warning;

@@ -21,6 +21,8 @@ pub const GENERAL: &[&str] = &[
      or copied from an excluded one, until its --tables name that table.",
     "`changes --consumer` needs --save if its output is a pipe. A stream of only rows stops at a \
      statement-format write.",
+    "A command whose result is incomplete exits with 3, as `backups create` does after rounding FLOAT \
+     values.",
     "`replicas compare` and drills need SHOW VIEW, TRIGGER and EVENT. Without them, they exit with 3.",
 ];
 

@@ -1,5 +1,6 @@
 //! Decides whether and how a server is backed up, and whether the result belongs to the stream.
 
+use kingbus_api::warning::Warning;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::failover_state::Server;
 use kingbus_mysql::{Observation, on, require};
@@ -33,7 +34,7 @@ pub struct Subject {
 pub struct DumpPlan {
     pub tools: Tools,
     pub options: Vec<&'static str>,
-    pub warnings: Vec<String>,
+    pub warnings: Vec<Warning>,
     /// A `FLOAT` column with values that the dump changes.
     pub rounded_column: Option<String>,
 }
@@ -120,16 +121,16 @@ impl Subject {
                      replica, or add --allow-lock"
                 ));
             }
-            warnings.push(format!(
+            warnings.push(Warning::Advice(format!(
                 "Because of {table}, writes on {server} wait until the dump ends."
-            ));
+            )));
         }
         let rounded_column = dump::rounded_float(world, server)?;
         if let Some(column) = &rounded_column {
-            warnings.push(format!(
+            warnings.push(Warning::Incomplete(format!(
                 "A dump rounds FLOAT values, such as those in {column}, to six digits. A physical backup \
                  keeps them."
-            ));
+            )));
         }
         if !safety::prepared_transactions(world, server, seen)?.is_empty() {
             return refuse(

@@ -323,7 +323,9 @@ impl Cli {
             Command::RowIndex(index) => index.or(RowIndexCommand::Show).run(),
             Command::Schema(schema) => schema.or(SchemaCommand::Show).run(),
         };
-        done.map(|()| 0)
+        done?;
+        terminal::warning::check_complete()?;
+        Ok(0)
     }
 }
 

@@ -118,7 +118,7 @@ fn slow_errant_killed_and_disturbed_dumps_are_not_trusted() {
             fs::write(&go, "").expect("written");
         }
     });
-    outcome.expect(0, "DDL ran during the dump");
+    outcome.expect(3, "DDL ran during the dump");
     operator.run("backups").expect(0, "usable, but DDL");
 
     let earlier = stage.backup_objects();
@@ -166,7 +166,7 @@ fn slow_only_a_prepared_xa_transaction_casts_doubt_on_a_dump() {
                 fs::remove_file(&paused).expect("it exists");
             }
         });
-        outcome.expect(0, "Created");
+        outcome.expect(if warns { 3 } else { 0 }, "Created");
         let list = operator.run("backups").output;
         assert_eq!(list.contains("usable, but XA"), warns, "{list}");
     }

@@ -60,7 +60,7 @@ fn slow_known_difference_outlasts_a_partial_drill_and_is_shown_by_a_restore() {
         "CREATE TABLE shop.sizes (id INT PRIMARY KEY, f FLOAT)",
         "INSERT INTO shop.sizes VALUES (1, 1.0000001)",
     ]);
-    stage.back_up("");
+    stage.back_up_expecting(3, "");
     let run = |line: &str, name| {
         let server = stage.empty_server(name);
         stage.operator.run(&format!("{line} {}", host(&server)))

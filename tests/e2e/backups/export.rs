@@ -160,7 +160,7 @@ fn slow_rounded_floats_are_no_success() {
         "CREATE TABLE shop.weights (id INT PRIMARY KEY, kg FLOAT)",
         "INSERT INTO shop.weights VALUES (1, 1.2345678)",
     ]);
-    let backup = stage.back_up("");
+    let backup = stage.back_up_expecting(3, "");
     for (name, options, code) in [
         ("all", "", 3),
         (

@@ -86,8 +86,12 @@ impl Stage {
 
     /// Backs up the source, and returns the backup's name.
     fn back_up(&self, options: &str) -> String {
+        self.back_up_expecting(0, options)
+    }
+
+    fn back_up_expecting(&self, code: i32, options: &str) -> String {
         let line = format!("backups create --json {} {options}", host(&self.source));
-        let result = self.operator.run(&line).expect(0, "Created").json();
+        let result = self.operator.run(&line).expect(code, "Created").json();
         result["name"].as_str().expect("a name").to_owned()
     }
 

@@ -11,7 +11,7 @@ use anyhow::{Context as _, Result};
 use kingbus_binlog::event::MAGIC;
 use kingbus_source::number;
 
-use crate::client::note;
+use crate::terminal::warning::{Warning, warn};
 
 /// It sorts first and is no binlog, so `mysqlbinlog *` fails before it has applied anything.
 const LIST: &str = "00-APPLY-ORDER.txt";
@@ -35,20 +35,20 @@ pub(crate) fn explain(directory: &Path) -> Result<()> {
         return Ok(());
     }
     fs::write(directory.join(LIST), names.join("\n") + "\n").with_context(name)?;
-    note(&format!(
-        "warning: these files have different base names or widths, so a glob may miss or reorder them. \
+    warn(Warning::Advice(format!(
+        "these files have different base names or widths, so a glob may miss or reorder them. \
          Apply them with: xargs -a {LIST} -d '\\n' mysqlbinlog | mysql"
-    ));
+    )));
     Ok(())
 }
 
 /// Warns that a file omits a part of the source's file.
 pub(crate) fn warn_of_offsets(name: &str) {
-    note(&format!(
-        "warning: {name} omits transactions of the source's file, so its offsets differ from the \
+    warn(Warning::Advice(format!(
+        "{name} omits transactions of the source's file, so its offsets differ from the \
          positions that kingbus shows. Select by GTID, not with mysqlbinlog --start-position or \
          --stop-position"
-    ));
+    )));
 }
 
 fn binlog_names(directory: &Path) -> io::Result<Vec<String>> {

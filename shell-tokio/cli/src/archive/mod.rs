@@ -23,11 +23,12 @@ use serde_json::json;
 use self::output_file::{NewFile, sha256};
 use self::settings::ArchivedArgs;
 use self::streams::bucket_of;
+use crate::client::local_node;
 use crate::client::node_args::{NodeArgs, StreamArg};
-use crate::client::{local_node, note};
 use crate::status::text::table;
 use crate::terminal::output::{is_json, json_only, message, pretty, say, verified};
 use crate::terminal::progress::Progress;
+use crate::terminal::warning::{Warning, warn};
 
 /// An empty archive means that the URL is wrong or the archive was lost.
 pub(crate) const EMPTY: &str =
@@ -227,7 +228,8 @@ impl ArchiveCommand {
 }
 
 async fn list(bucket: &Bucket) -> Result<()> {
-    let (inventory, problems) = listed(bucket, None).await?;
+    let contents = Manifests::default().update(bucket, usize::MAX).await?;
+    let inventory = contents.all();
     let rows = inventory.files().iter().map(|file| {
         [
             match file.is_partial() {
@@ -246,7 +248,13 @@ async fn list(bucket: &Bucket) -> Result<()> {
             &rows.collect::<Vec<_>>(),
         ),
     })?;
-    problems.iter().for_each(|text| note(text));
+    for problem in contents.problems(None) {
+        // A gap or a corrupt file does not make the list wrong.
+        warn(match contents.inaccessible() {
+            Some(_) => Warning::Incomplete(problem),
+            None => Warning::Advice(problem),
+        });
+    }
     Ok(())
 }
 

@@ -11,8 +11,8 @@ use serde_json::Value;
 
 use super::LocationArgs;
 use super::streams::{archive_id, bucket_of};
-use crate::client::note;
 use crate::terminal::output::{is_json, pretty, say};
+use crate::terminal::warning::{Warning, warn};
 
 #[derive(Debug, Args)]
 pub(crate) struct ArchivedArgs {
@@ -42,10 +42,10 @@ impl ArchivedArgs {
         for id in self.choose_among(&found)? {
             let text = read(&bucket_of(&root, Some(&id))?, as_of_us).await?;
             if text.is_none() {
-                note(&format!(
-                    "warning: the archive has no settings of the stream '{}'",
+                warn(Warning::Incomplete(format!(
+                    "the archive has no settings of the stream '{}'",
                     id.name
-                ));
+                )));
             }
             texts.extend(text);
         }

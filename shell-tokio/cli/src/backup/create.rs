@@ -24,8 +24,8 @@ use super::tool::{self, LOCK_TIMEOUT, STALL_TIMEOUT};
 use crate::archive::location::{ArchiveArgs, list_newest, refreshed_status};
 use crate::binlog::restore::job::clock_time;
 use crate::binlog::restore::writes::{ddl_during_dump, has_xa_prepare};
+use crate::client::Client;
 use crate::client::node_args::NodeArgs;
-use crate::client::{Client, note};
 use crate::servers::connections::Connections;
 use crate::servers::dump::{SecretFiles, command};
 use crate::servers::login_args::LoginArgs;
@@ -35,6 +35,7 @@ use crate::servers::server_at;
 use crate::status::fetch_status;
 use crate::terminal::interrupt::say_on_interrupt;
 use crate::terminal::output::done;
+use crate::terminal::warning::{Warning, warn};
 
 /// The files in which mariadb-backup records its position, by version.
 const INFO_FILES: [&str; 2] = ["mariadb_backup_info", "xtrabackup_info"];
@@ -118,10 +119,10 @@ impl CreateArgs {
             .and_then(|backup| attempt.commit(backup));
         let backup = backup.map_err(|error| attempt.abort(&error))?;
         if let Some(caveat) = &backup.caveat {
-            note(&format!(
-                "warning: {caveat}. The backup may fail to roll forward, so older ones are kept. Test it \
+            warn(Warning::Incomplete(format!(
+                "{caveat}. The backup may fail to roll forward, so older ones are kept. Test it \
                  with `kingbus backups drill`."
-            ));
+            )));
         }
         let text = format!(
             "Created {} in {}: {}, stored as {}.",
@@ -187,9 +188,7 @@ fn check_archive(client: &Client, bucket: &Bucket) -> Result<()> {
 impl Attempt {
     fn dump(&mut self, server: &Server, subject: &Subject, allows_lock: bool) -> Result<Backup> {
         let plan = subject.plan_dump(&mut self.world, allows_lock)?;
-        for warning in &plan.warnings {
-            note(&format!("warning: {warning}"));
-        }
+        plan.warnings.iter().cloned().for_each(warn);
         let (tools, mut files) = (&plan.tools, SecretFiles::default());
         let mut dumper = command(
             &tools.dump,
@@ -316,9 +315,9 @@ impl Attempt {
         let status = match refreshed_status(&self.client) {
             Ok(status) => status,
             Err(error) => {
-                note(&format!(
-                    "warning: the node has not confirmed the backup: {error:#}"
-                ));
+                warn(Warning::Incomplete(format!(
+                    "the node has not confirmed the backup: {error:#}"
+                )));
                 return Ok(backup);
             }
         };

@@ -35,6 +35,7 @@ use crate::terminal::confirm::ConfirmArgs;
 use crate::terminal::interrupt::say_on_interrupt;
 use crate::terminal::output::{Incomplete, detail, done};
 use crate::terminal::progress;
+use crate::terminal::warning::{Warning, warn};
 
 #[derive(Debug, Args)]
 pub(crate) struct DrillArgs {
@@ -130,7 +131,7 @@ impl DrillArgs {
         match recorded.context("The result was not recorded") {
             Err(error) if outcome.is_ok() => Err(error),
             Err(error) => {
-                note(&format!("warning: {error:#}"));
+                warn(Warning::Advice(format!("{error:#}")));
                 outcome
             }
             Ok(_) => outcome,
@@ -264,9 +265,9 @@ fn compare_rows(job: &Job<'_>, source: &Connections, comparison: &Comparison) ->
         )?)
     });
     if let Err(error) = stopped {
-        note(&format!(
-            "warning: {address} may still be replicating: {error:#}"
-        ));
+        warn(Warning::Incomplete(format!(
+            "{address} may still be replicating: {error:#}"
+        )));
     }
     report
 }
@@ -290,9 +291,9 @@ fn record(
     }
     block_on(async { Ok(bucket.reopen()?.put_drill(drill).await?) })?;
     if let Err(error) = refreshed_status(client) {
-        note(&format!(
-            "warning: the node has not read the result yet: {error:#}"
-        ));
+        warn(Warning::Advice(format!(
+            "the node has not read the result yet: {error:#}"
+        )));
     }
     Ok(true)
 }

@@ -29,6 +29,7 @@ use crate::status::text::table;
 use crate::terminal::confirm::ConfirmArgs;
 use crate::terminal::output::{done, is_json, json_only, message, show};
 use crate::terminal::output_file::OutputFile;
+use crate::terminal::warning::{Warning, warn};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum BackupCommand {
@@ -108,7 +109,9 @@ fn list(bucket: &Bucket) -> Result<()> {
         ));
     }
     for (object, reason) in contents.backups().unreadable() {
-        note(&format!("warning: {object} cannot be read: {reason}"));
+        warn(Warning::Incomplete(format!(
+            "{object} cannot be read: {reason}"
+        )));
     }
     if is_json() {
         return json_only(

@@ -18,12 +18,13 @@ use super::find::{locate, note_ambiguity, parse_position};
 use super::restore::target;
 use crate::archive::file_order;
 use crate::archive::output_file::NewFile;
+use crate::client::Client;
 use crate::client::node_args::NodeArgs;
 use crate::client::remote_files::RemoteFile;
-use crate::client::{Client, note};
 use crate::status::fetch_status;
 use crate::terminal::output::json_only;
 use crate::terminal::progress::Progress;
+use crate::terminal::warning::{Warning, warn};
 
 #[derive(Debug, Args)]
 pub(crate) struct DumpArgs {
@@ -162,7 +163,9 @@ fn check_received(client: &Client, until: &Bound) -> Result<()> {
     target::before(client, &Position::Time(now_us()))
         .map_err(|error| anyhow!("{text}. {error}"))?;
     if let Some(text) = shortfall()? {
-        note(&format!("warning: {text}, and the source has nothing more"));
+        warn(Warning::Incomplete(format!(
+            "{text}, and the source has nothing more"
+        )));
     }
     Ok(())
 }

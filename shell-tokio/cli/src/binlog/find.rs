@@ -16,10 +16,11 @@ use serde_json::json;
 
 use crate::client::node_args::NodeArgs;
 use crate::client::remote_files::RemoteFile;
-use crate::client::{Client, ClientError, note};
+use crate::client::{Client, ClientError};
 use crate::status::fetch_status;
 use crate::terminal::output::{is_json, pretty, say, show};
 use crate::terminal::progress::Progress;
+use crate::terminal::warning::{Warning, warn};
 
 /// Statements are truncated to this length in text output.
 const STATEMENT_CHARS_MAX: usize = 200;
@@ -164,10 +165,10 @@ pub(crate) fn search_statements(
         if wanted == 0 {
             break;
         } else if !file.gap.is_empty() {
-            note(&format!(
-                "warning: not searched, because the archive is missing them: {}",
+            warn(Warning::Incomplete(format!(
+                "not searched, because the archive is missing them: {}",
                 file.gap
-            ));
+            )));
         }
         let (mut search, mut newest) = (
             TextSearch::new(text).whole_words(is_whole_words),
@@ -197,11 +198,11 @@ pub(crate) fn search_statements(
 /// Warns if a transaction was found by a time that does not divide the binlog cleanly.
 pub(crate) fn note_ambiguity(place: &Place) {
     if let Some(last) = place.last_earlier {
-        note(&format!(
-            "warning: the time is ambiguous, because commit times are out of order. {} is the first \
+        warn(Warning::Advice(format!(
+            "the time is ambiguous, because commit times are out of order. {} is the first \
              transaction from then on, but earlier times follow it up to {last}.",
             place.gtid
-        ));
+        )));
     }
 }
 

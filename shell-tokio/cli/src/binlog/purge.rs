@@ -16,11 +16,12 @@ use kingbus_platform::os::timestamp;
 use serde_json::json;
 
 use super::find::{locate, parse_position};
+use crate::client::Client;
 use crate::client::node_args::NodeArgs;
-use crate::client::{Client, note};
 use crate::status::fetch_status;
 use crate::terminal::confirm::ConfirmArgs;
 use crate::terminal::output::done;
+use crate::terminal::warning::{Warning, warn};
 
 /// Flags of `kingbus purge`.
 #[derive(Debug, Args)]
@@ -85,10 +86,10 @@ impl PurgeArgs {
             // It is only in the archive, so everything before it is purged already.
             (Ok(place), _) => Ok(status.first_file.unwrap_or(place.file)),
             (Err(error), Position::Time(_)) if error.code() == ErrorCode::NotReceived => {
-                note(&format!(
-                    "warning: `{text}` is after the last transaction, so it covers every binlog file \
+                warn(Warning::Advice(format!(
+                    "`{text}` is after the last transaction, so it covers every binlog file \
                      except the current one"
-                ));
+                )));
                 Ok(status.binlog.file)
             }
             (Err(error), _) => Err(error).context("--before"),

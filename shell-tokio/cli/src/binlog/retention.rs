@@ -18,6 +18,7 @@ use crate::client::{Client, note};
 use crate::status::{fetch_status, text};
 use crate::terminal::confirm::ConfirmArgs;
 use crate::terminal::output::{done, in_own_stream, is_json, message, pretty, say};
+use crate::terminal::warning::Warning;
 
 /// Subcommands of `kingbus retention`.
 #[derive(Debug, Subcommand)]
@@ -237,7 +238,7 @@ fn effect(client: &Client, now: &NodeStatus, limits: &Limits) -> Result<String> 
         .quota_bytes
         .and_then(|quota| limits.quota_conflict(quota));
     let warning = conflict.map_or(String::new(), |text| {
-        format!("Warning: {}\n", in_own_stream(&text))
+        format!("{}\n", Warning::Advice(in_own_stream(&text)))
     });
     let files = purge::stored_files(client)?;
     let count = purge_preview::expired(&files, limits, status, os::unix_time());

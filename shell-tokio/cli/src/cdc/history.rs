@@ -14,6 +14,7 @@ use crate::client::node_args::NodeArgs;
 use crate::client::note;
 use crate::client::response;
 use crate::terminal::output::{Incomplete, is_json, message, show};
+use crate::terminal::warning::{Warning, warn};
 
 /// A longer value of a change is cut, except with `--json`.
 const VALUE_CHARS_MAX: usize = 200;
@@ -85,7 +86,7 @@ impl HistoryArgs {
         if let Some(stale) = history.stale.as_deref().map(printable)
             && doubt.as_deref() != Some(&stale)
         {
-            note(&format!("warning: {stale}"));
+            warn(Warning::Advice(stale.into_owned()));
         }
         if history.unrelated_statements > 0 {
             note(&unrelated(history.unrelated_statements));

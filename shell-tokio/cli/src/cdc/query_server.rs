@@ -9,12 +9,12 @@ use kingbus_admin_api::endpoints;
 use kingbus_base::text::printable;
 
 use crate::client::node_args::NodeArgs;
-use crate::client::note;
 use crate::client::response;
 use crate::option_files::{optional_text, secret};
 use crate::servers::tls_args::TlsArgs;
 use crate::status::cdc::query_server;
 use crate::terminal::output::message;
+use crate::terminal::warning::{Warning, warn};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum QueryServerCommand {
@@ -102,7 +102,7 @@ impl SetArgs {
             .client()?
             .call(&endpoints::SET_QUERY_SERVER.body(&body))?;
         if let Some(warning) = &answer.parse()?.warning {
-            note(&format!("warning: {}", printable(warning)));
+            warn(Warning::Advice(printable(warning).into_owned()));
         }
         message("Set the query server. `kingbus query-server` shows its health and lag.")
     }

@@ -44,6 +44,7 @@ use tokio::runtime::Runtime;
 pub(crate) use self::error::ClientError;
 pub(crate) use crate::terminal::output::note;
 use crate::terminal::output::{in_own_stream, is_json, pretty, show};
+use crate::terminal::warning::{Warning, warn};
 
 /// Request timeout. Changing the source has to wait for a quorum.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -319,9 +320,9 @@ impl Client {
             .is_ok_and(|answer| answer.headers().contains_key(UNUSED_DEFAULT))
         {
             static WARNED: Once = Once::new();
-            let text = "warning: without --stream, this applies to the stream 'default', \
-                        which has no source";
-            WARNED.call_once(|| note(text));
+            let text =
+                "without --stream, this applies to the stream 'default', which has no source";
+            WARNED.call_once(|| warn(Warning::Advice(text.to_owned())));
         }
         answer.map_err(|error| match self.reason(&error) {
             ClientError::Unreachable { address, reason }

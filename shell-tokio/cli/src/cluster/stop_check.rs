@@ -18,6 +18,7 @@ use crate::client::fleet::Fleet;
 use crate::client::node_args::ClusterArgs;
 use crate::client::note;
 use crate::terminal::output::{done, json_only};
+use crate::terminal::warning::{Warning, warn};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -59,7 +60,7 @@ impl StopCheckArgs {
             let text = describe(node, &blockers);
             if is_ok {
                 if !blockers.is_empty() {
-                    note(&format!("warning: {text}"));
+                    warn(Warning::Advice(text));
                 }
                 return done(&format!("Node {node} may stop now."), fields);
             }

@@ -33,6 +33,7 @@ use crate::status::streams::{self, joined};
 use crate::terminal::confirm::ConfirmArgs;
 use crate::terminal::output::{Incomplete, done, json_only, message};
 use crate::terminal::stall::StallArgs;
+use crate::terminal::warning::{Warning, warn};
 
 /// A new stream has a leader and has tried its source within this time, even if one of its nodes fails.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -245,7 +246,7 @@ impl Target {
                 _ if !place.waits() => String::new(),
                 (Some(SourceState::Streaming), _) if is_served => {
                     if let Some(warning) = standby_warning(&client.in_stream(Some(name.clone()))) {
-                        note(&with_stream_option(&warning, name));
+                        warn(warning.map(|text| with_stream_option(text, name)));
                     }
                     format!("Replicating from the source. Replicas log in as USER@{name}.")
                 }
@@ -304,10 +305,10 @@ impl Target {
         let before = overview_after_change(client)?;
         for node in before.nodes.iter().filter(|node| !node.reachable) {
             if self.find(&before)?.nodes.contains(&node.node) {
-                note(&format!(
-                    "warning: node {} is unreachable. Start it, or move the stream to other nodes",
+                warn(Warning::Advice(format!(
+                    "node {} is unreachable. Start it, or move the stream to other nodes",
                     node.node
-                ));
+                )));
             }
         }
         let all = wait(client, |all| {
@@ -320,7 +321,9 @@ impl Target {
             if waits { "is on" } else { "is moving to" },
         );
         if stream.nodes.len() == 1 && all.nodes.len() > 1 {
-            note("warning: the stream has only one copy, which is lost with that node's disk");
+            warn(Warning::Advice(
+                "the stream has only one copy, which is lost with that node's disk".to_owned(),
+            ));
         }
         if stream.source.is_some() {
             note("Check that its replicas, including attached former sources, list these nodes.");
@@ -368,7 +371,7 @@ impl Target {
             );
         }
         if let Some(text) = abandoned_role(&of_stream) {
-            effect += &format!("warning: {text}.\n");
+            effect += &format!("{}.\n", Warning::Advice(text.to_owned()));
         }
         effect +=
             "Stop its replicas, or they would replicate from a later stream with this name.\n";

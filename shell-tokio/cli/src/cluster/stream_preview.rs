@@ -10,9 +10,10 @@ use kingbus_node::io::is_stream_deletion;
 use kingbus_platform::config::units;
 
 use super::leader::TRANSFER_STALL;
-use crate::client::{Client, note};
+use crate::client::Client;
 use crate::status::streams::joined;
 use crate::terminal::confirm::ConfirmArgs;
+use crate::terminal::warning::{Warning, warn};
 
 /// Warns if the timeline has a deleted stream with this name.
 pub(super) fn warn_about_name(client: &Client, name: &str) {
@@ -28,12 +29,12 @@ pub(super) fn warn_about_name(client: &Client, name: &str) {
         .and_then(|json| json.parse())
         .unwrap_or_default();
     if let Some(event) = events.iter().rfind(|event| is_stream_deletion(event, name)) {
-        note(&format!(
-            "warning: a stream named '{name}' was deleted on {:.10}. Replicas that still log in as \
+        warn(Warning::Advice(format!(
+            "a stream named '{name}' was deleted on {:.10}. Replicas that still log in as \
              USER@{name} will apply the new stream's transactions. If its source is unrelated, stop \
              them now",
             event.time
-        ));
+        )));
     }
 }
 
@@ -80,7 +81,7 @@ pub(super) fn warn_about_quota(client: &Client, name: &str) {
             .quota_bytes
             .and_then(|quota| now.status.retention.quota_conflict(quota))
     {
-        note(&format!("warning: {}", with_stream_option(&text, name)));
+        warn(Warning::Advice(with_stream_option(&text, name)));
     }
 }
 

@@ -19,10 +19,10 @@ use serde_json::json;
 use super::stop_check;
 use crate::client::fleet::Fleet;
 use crate::client::node_args::{ClusterArgs, NodeArgs};
-use crate::client::note;
 use crate::client::polling::Poll;
 use crate::terminal::confirm::ConfirmArgs;
 use crate::terminal::output::{detail, done};
+use crate::terminal::warning::{Warning, warn};
 
 /// How long the streams may take to adopt the new cluster version.
 const STREAMS_WAIT_MAX: Duration = Duration::from_secs(30);
@@ -188,7 +188,7 @@ fn obstacle(fleet: &Fleet<'_>) -> Result<Option<String>> {
         return Ok(Some(text));
     }
     if !blockers.is_empty() && status.members.len() > 1 {
-        note(&format!("warning: {text}"));
+        warn(Warning::Advice(text));
     }
     Ok(None)
 }

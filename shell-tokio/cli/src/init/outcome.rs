@@ -19,6 +19,7 @@ use super::replica;
 use crate::servers::replica_sql::Dialect;
 use crate::terminal::output::done;
 use crate::terminal::tty::note;
+use crate::terminal::warning::Warning;
 
 /// A new node or cluster, ready to be written.
 #[derive(Debug)]
@@ -166,12 +167,12 @@ impl Outcome {
             };
         }
         if nodes.len().is_multiple_of(2) {
-            let _ = writeln!(
-                out,
-                "\nwarning: {} nodes tolerate no more failures than {}. Use an odd number.",
+            let warning = Warning::Advice(format!(
+                "{} nodes tolerate no more failures than {}. Use an odd number.",
                 nodes.len(),
                 nodes.len() - 1
-            );
+            ));
+            let _ = writeln!(out, "\n{warning}");
         }
         let others: Vec<&Node> = nodes.iter().filter(|node| !node.is_here).collect();
         if !others.is_empty() {

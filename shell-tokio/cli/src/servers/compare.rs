@@ -20,10 +20,11 @@ use super::compare_world::CompareWorld;
 use super::login_args::LoginArgs;
 use super::provision_world::ProvisionWorld;
 use super::server;
+use crate::client::Client;
 use crate::client::node_args::NodeArgs;
-use crate::client::{Client, note};
 use crate::terminal::output::{Incomplete, done, is_json};
 use crate::terminal::progress;
+use crate::terminal::warning::{Warning, warn};
 
 /// The text names this many rows of a table. JSON has all that were found.
 const SHOWN_ROWS_MAX: usize = 10;
@@ -96,9 +97,9 @@ pub(super) fn run(
     let report = report.map_err(|error| not_checked(server, &error))?;
     let tally = Tally::of(&report);
     if let Err(error) = record(comparison, server, servers, client, &tally) {
-        note(&format!(
-            "warning: the cluster has not recorded this result: {error:#}"
-        ));
+        warn(Warning::Advice(format!(
+            "the cluster has not recorded this result: {error:#}"
+        )));
     }
     let unreached = report
         .remaining

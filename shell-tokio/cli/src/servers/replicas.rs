@@ -18,11 +18,12 @@ use super::compare::{self, LimitArgs};
 use super::login_args::{LoginArgs, node_login, source_login};
 use super::provision_world::ProvisionWorld;
 use super::{run, server};
+use crate::client::Client;
 use crate::client::node_args::NodeArgs;
-use crate::client::{Client, note};
 use crate::servers::replica_sql::check_replication_password;
 use crate::terminal::confirm::ConfirmArgs;
 use crate::terminal::output::{detail, message};
+use crate::terminal::warning::{Warning, warn};
 
 const NODE_PORT: u16 = 3307;
 
@@ -197,11 +198,11 @@ impl ReplicaArgs {
                 .as_user(own.clone())
                 .is_denied(&cluster.source)
             {
-                note(&format!(
-                    "warning: the source refuses the login of '{}' from this host. If \
+                warn(Warning::Advice(format!(
+                    "the source refuses the login of '{}' from this host. If \
                      KINGBUS_SOURCE_PASSWORD is wrong, adding the candidate will fail.",
                     own.user
-                ));
+                )));
             }
             world.candidate_login = Some(own);
         }

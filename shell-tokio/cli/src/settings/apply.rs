@@ -20,11 +20,12 @@ use super::file::{Mistake, SettingsFile, server_name};
 use crate::client::fleet::Fleet;
 use crate::client::node_args::NodeArgs;
 use crate::client::polling::Poll;
-use crate::client::{Client, ClientError, note};
+use crate::client::{Client, ClientError};
 use crate::source::policy;
 use crate::status::{keeps_failing, wait_until_streaming};
 use crate::terminal::confirm::ConfirmArgs;
 use crate::terminal::output::{Incomplete, detail, done};
+use crate::terminal::warning::{Warning, warn};
 
 /// A new stream has a leader within this time.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -196,7 +197,9 @@ impl ApplyArgs {
 
     /// Makes one change, and waits for what the later ones depend on.
     fn apply(&self, name: &str, target: &mut Target, change: &Change) -> Result<()> {
-        let mut warnings = self.send(target, &change.section, false)?;
+        let mut advice = self.send(target, &change.section, false)?;
+        advice.retain(|text| !change.warnings.contains(text));
+        let mut warnings = Vec::from_iter(advice.into_iter().map(Warning::Advice));
         if creates_stream(change) {
             target.client = self.await_stream(name)?;
             target.desired.new_stream = None;
@@ -210,13 +213,12 @@ impl ApplyArgs {
                 outcome.trim_end()
             );
         }
-        for warning in warnings.iter().filter(|one| !change.warnings.contains(one)) {
-            let text = format!(
-                "warning: {}: {}",
-                change.section.path(name),
-                printable(warning)
+        let path = change.section.path(name);
+        for warning in warnings {
+            warn(
+                warning
+                    .map(|text| with_stream_option(&format!("{path}: {}", printable(text)), name)),
             );
-            note(&with_stream_option(&text, name));
         }
         Ok(())
     }

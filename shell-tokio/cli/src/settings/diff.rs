@@ -1,5 +1,6 @@
 //! Formats the differences between a settings file and the cluster.
 
+use crate::terminal::warning::Warning;
 use kingbus_base::text::printable;
 use kingbus_settings::{Action, Change, KeyChange, Plan};
 use serde_json::{Value, json};
@@ -34,7 +35,7 @@ pub(super) fn text(plans: &[StreamPlan], unlisted: &[String]) -> String {
             text += &format!("    {}\n", printable(&key_line(key)));
         }
         for warning in &change.warnings {
-            text += &format!("    warning: {}\n", printable(warning));
+            text += &format!("    {}\n", Warning::Advice(printable(warning).into_owned()));
         }
     }
     let kept = kept(plans, unlisted);

@@ -20,6 +20,7 @@ use crate::client::{Client, note};
 use crate::terminal::confirm::ask;
 use crate::terminal::interrupt::say_on_interrupt;
 use crate::terminal::output::{detail, done, message};
+use crate::terminal::warning::{Warning, warn};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum FailoverCommand {
@@ -151,10 +152,11 @@ impl SwitchoverArgs {
             return;
         };
         if !self.attach_old_source && status.attaches_old_source {
-            note(
-                "warning: the old source will not replicate. Unlike automatic failover, a switchover \
-                 attaches it only with --attach-old-source",
-            );
+            warn(Warning::Advice(
+                "the old source will not replicate. Unlike automatic failover, a switchover \
+                 attaches it only with --attach-old-source"
+                    .to_owned(),
+            ));
         }
     }
 }

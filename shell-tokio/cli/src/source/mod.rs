@@ -23,12 +23,13 @@ use self::precheck::store_settings;
 use super::booleans::BooleanArg as _;
 use super::client::node_args::NodeArgs;
 use super::client::operation;
-use super::client::{Client, is_unset, note};
+use super::client::{Client, is_unset};
 use super::option_files::{optional_text, secret};
 use super::servers::prepare::{PrepareArgs, SemiSyncArgs};
 use super::status::{self, text};
 use super::terminal::output::{Incomplete, detail, is_json, message, pretty, say};
 use super::terminal::stall::StallArgs;
+use crate::terminal::warning::{Warning, warn};
 
 const UNTESTED_SETTINGS: &str = "With --force, the settings are not tested. If they do not work, \
     semi-sync commits on the source block.";
@@ -203,7 +204,7 @@ impl SourceCommand {
                 let client = node.client()?;
                 let current = current_source(&client);
                 if let Some(text) = policy::abandoned_role(&client) {
-                    note(&format!("warning: {text}"));
+                    warn(Warning::Advice(text.to_owned()));
                 }
                 if !stall.proceed(current.map(|current| blocked_commits(&current)))? {
                     return Ok(());
@@ -278,10 +279,11 @@ fn set(client: &Client, source: &SourceArgs, force: bool, stall: &StallArgs) -> 
         endpoint.query(precheck).body(&body)
     })?;
     if needs_key {
-        note(
-            "warning: without TLS, a caching_sha2_password account needs --public-key or \
-             --get-public-key once the source has restarted",
-        );
+        warn(Warning::Advice(
+            "without TLS, a caching_sha2_password account needs --public-key or \
+             --get-public-key once the source has restarted"
+                .to_owned(),
+        ));
     }
     detail("Saved the source's settings.\n")?;
     if let (Some(before), Ok(after)) = (before, client.call(&endpoints::SOURCE_SETTINGS)) {
@@ -306,7 +308,9 @@ fn check_settings(client: &Client, body: &NewSource, force: bool) -> Result<()> 
     match client.call(&endpoints::CHECK_SOURCE.query(&precheck).body(body)) {
         Ok(_) => {}
         Err(error) if error.code() == ErrorCode::Unavailable => {
-            note(&format!("warning: these settings do not work yet: {error}"));
+            warn(Warning::Advice(format!(
+                "these settings do not work yet: {error}"
+            )));
         }
         Err(error) => return Err(error.into()),
     }

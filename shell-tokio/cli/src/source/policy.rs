@@ -11,10 +11,11 @@ use kingbus_api::input::duration;
 
 use super::failover_text;
 use crate::booleans::BooleanArg as _;
+use crate::client::Client;
 use crate::client::node_args::NodeArgs;
 use crate::client::polling::Poll;
-use crate::client::{Client, note};
-use crate::terminal::output::{Incomplete, in_own_stream, message};
+use crate::terminal::output::{Incomplete, message};
+use crate::terminal::warning::{Warning, warn};
 
 /// A longer `--after` is probably a mistyped unit.
 const DELAY_MS_USUAL_MAX: u64 = 3_600_000;
@@ -112,7 +113,7 @@ fn report(client: &Client, describe: impl Fn(&FailoverStatus) -> String) -> Resu
     })?;
     let mut text = describe(&status);
     for warning in warnings(client, &status) {
-        text += &format!("\nwarning: {}", in_own_stream(&warning));
+        text += &format!("\n{}", Warning::Advice(warning));
     }
     message(&text)?;
     if is_role_unpersisted(&status) {
@@ -122,11 +123,11 @@ fn report(client: &Client, describe: impl Fn(&FailoverStatus) -> String) -> Resu
 }
 
 /// Returns the warnings about a policy that a settings file has just changed.
-pub(crate) fn check_outcome(client: &Client) -> Result<Vec<String>> {
+pub(crate) fn check_outcome(client: &Client) -> Result<Vec<Warning>> {
     let status = client.get(&endpoints::CANDIDATES)?;
-    let mut all = warnings(client, &status);
+    let mut all = Vec::from_iter(warnings(client, &status).into_iter().map(Warning::Advice));
     if is_role_unpersisted(&status) {
-        all.push(UNPERSISTED_ROLE.to_owned());
+        all.push(Warning::Incomplete(UNPERSISTED_ROLE.to_owned()));
     }
     Ok(all)
 }
@@ -153,9 +154,9 @@ fn parse_delay(text: &str) -> Result<u64> {
     let ms = duration::parse_ms(text).context("--after")?;
     ensure!(ms >= 1_000, "--after: `{text}` must be at least 1s");
     if ms > DELAY_MS_USUAL_MAX {
-        note(&format!(
-            "warning: if the source fails, applications cannot write for {text} before a failover starts"
-        ));
+        warn(Warning::Advice(format!(
+            "if the source fails, applications cannot write for {text} before a failover starts"
+        )));
     }
     Ok(ms)
 }

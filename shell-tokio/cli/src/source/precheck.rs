@@ -8,7 +8,7 @@ use kingbus_api::refusal::ErrorCode;
 
 use crate::client::Client;
 use crate::terminal::confirm::ask;
-use crate::terminal::tty::note;
+use crate::terminal::warning::{Warning, warn};
 
 /// Stores a server's connection settings. If they do not work yet, it asks first or warns.
 ///
@@ -26,9 +26,9 @@ pub(super) fn store_settings(
     };
     match send(force) {
         Err(error) if error.code() == ErrorCode::Unavailable && !force => {
-            note(&format!(
-                "warning: these settings do not work yet: {error}\n"
-            ));
+            warn(Warning::Advice(format!(
+                "these settings do not work yet: {error}\n"
+            )));
             ask("Store them anyway?")?;
             send(true)?;
             Ok(false)

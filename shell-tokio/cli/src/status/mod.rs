@@ -19,12 +19,13 @@ use kingbus_api::standby;
 use kingbus_api::states::SourceState;
 use serde_json::json;
 
+use super::client::Client;
 use super::client::failure;
 use super::client::node_args::NodeArgs;
 use super::client::response;
-use super::client::{Client, note};
-use super::terminal::output::{in_own_stream, is_json, json_only, pretty, say};
+use super::terminal::output::{is_json, json_only, pretty, say};
 use crate::client::polling::Poll;
+use crate::terminal::warning::{Warning, warn};
 
 /// Refresh interval of `--watch`.
 const PAUSE: Duration = Duration::from_secs(2);
@@ -179,16 +180,17 @@ pub(crate) fn wait_until_streaming(client: &Client) -> String {
         match (state, source.and_then(|source| source.error.as_ref())) {
             (Some(SourceState::Streaming), None) => {
                 if let Some(warning) = standby_warning(client) {
-                    note(&in_own_stream(&warning));
+                    warn(warning);
                 }
                 return "Replicating from the source.\n".to_owned();
             }
             (Some(SourceState::Failed | SourceState::Stalled), Some(error)) => {
                 // A script may discard the output.
-                note(
-                    "warning: the settings are saved, but replication has stopped. That blocks semi-sync \
-                     commits",
-                );
+                warn(Warning::Advice(
+                    "the settings are saved, but replication has stopped. That blocks semi-sync \
+                     commits"
+                        .to_owned(),
+                ));
                 return format!("Cannot replicate from the source: {error}\n");
             }
             (Some(SourceState::Paused), _) => {
@@ -206,7 +208,7 @@ pub(crate) fn wait_until_streaming(client: &Client) -> String {
 }
 
 /// Warns if kingbus has just joined the semi-sync of another replica. The alert takes longer.
-pub(crate) fn standby_warning(client: &Client) -> Option<String> {
+pub(crate) fn standby_warning(client: &Client) -> Option<Warning> {
     let acknowledges = fetch_status(client).is_ok_and(|now| {
         let source = leaders_source(&now.status);
         source.semi_sync && source.semi_sync_enabled == Some(true)
@@ -222,7 +224,7 @@ pub(crate) fn standby_warning(client: &Client) -> Option<String> {
         return None;
     }
     sleep(STANDBY_RECHECK_DELAY);
-    has_standby().then(|| format!("warning: {} {}", standby::RISK, standby::REMEDY))
+    has_standby().then(|| Warning::Advice(format!("{} {}", standby::RISK, standby::REMEDY)))
 }
 
 /// Checks that the node serves replicas. The error gives the reason if it does not.

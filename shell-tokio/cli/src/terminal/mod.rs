@@ -7,3 +7,4 @@ pub(crate) mod output_file;
 pub(crate) mod progress;
 pub(crate) mod stall;
 pub(crate) mod tty;
+pub(crate) mod warning;

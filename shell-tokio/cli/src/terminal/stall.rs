@@ -4,8 +4,8 @@ use anyhow::Result;
 use clap::Args;
 use serde_json::json;
 
-use super::output::note;
-use super::output::{done, in_own_stream};
+use super::output::done;
+use super::warning::{Warning, warn};
 
 #[derive(Debug, Default, Args)]
 pub(crate) struct StallArgs {
@@ -24,7 +24,7 @@ impl StallArgs {
     pub(crate) fn proceed(&self, stall: Result<Option<String>>) -> Result<bool> {
         if !self.dry_run {
             if let Ok(Some(text)) = stall {
-                note(&in_own_stream(&format!("warning: {text}")));
+                warn(Warning::Advice(text));
             }
             return Ok(true);
         }

@@ -11,9 +11,9 @@ use kingbus_restore::export::{Export, ExportedTable, TableExport};
 use kingbus_source::{Reply, RowReader};
 
 use super::job::{Access, Job};
-use crate::client::note;
 use crate::servers::connections::Connection;
 use crate::terminal::output_file::OutputFile;
+use crate::terminal::warning::{Warning, warn};
 
 /// A server sends no larger row.
 const ROW_BYTES_MAX: usize = 1 << 30;
@@ -71,10 +71,10 @@ impl ExportFile {
                 ..table.clone()
             }
             .to_string();
-            note(&format!(
-                "warning: the schema history has no {} at the target. Check --export-tables.",
+            warn(Warning::Advice(format!(
+                "the schema history has no {} at the target. Check --export-tables.",
                 printable(&name)
-            ));
+            )));
         }
     }
 

@@ -24,12 +24,13 @@ use kingbus_sql_client::Options;
 use super::server_args::ChannelArgs;
 use super::{target, writes};
 use crate::archive::block_on;
+use crate::client::Client;
 use crate::client::node_args::NodeArgs;
-use crate::client::{Client, note};
 use crate::servers::connections::{Connection, Connections};
 use crate::servers::dump::{Loader, find_tools};
 use crate::status::fetch_status;
 use crate::terminal::progress;
+use crate::terminal::warning::{Warning, warn};
 
 /// A server and the way to it.
 pub(crate) struct Access {
@@ -169,9 +170,9 @@ impl<'a> Job<'a> {
                 return Err(error.context("Cannot check the server's replication filters"));
             }
             // Without a filter, nothing can be lost.
-            Err(error) => note(&format!(
-                "warning: cannot search the binlog for service tables: {error:#}"
-            )),
+            Err(error) => warn(Warning::Advice(format!(
+                "cannot search the binlog for service tables: {error:#}"
+            ))),
         }
         self.target.service_tables.check(has_filters)?;
         match tables {

@@ -38,6 +38,7 @@ use crate::status::fetch_status;
 use crate::terminal::confirm::ConfirmArgs;
 use crate::terminal::interrupt::say_on_interrupt;
 use crate::terminal::output::{Incomplete, done};
+use crate::terminal::warning::{Warning, warn};
 
 #[derive(Debug, Args)]
 pub(crate) struct RestoreArgs {
@@ -107,7 +108,11 @@ impl RestoreArgs {
         let backup = eligible.before(&point.executed)?;
         for warning in backups.warnings(backup) {
             let text = warning.to_string();
-            note(&format!("warning: {}: {}.", backup.name, printable(&text)));
+            warn(Warning::Advice(format!(
+                "{}: {}.",
+                backup.name,
+                printable(&text)
+            )));
         }
         Ok((bucket, Arc::clone(backup), point))
     }

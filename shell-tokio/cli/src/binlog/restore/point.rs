@@ -11,6 +11,7 @@ use super::target;
 use crate::binlog::find::{parse_position, search_statements};
 use crate::client::{Client, note};
 use crate::status::fetch_status;
+use crate::terminal::warning::{Warning, warn};
 
 /// The number of matching statements that an error lists.
 const MATCHES_SHOWN_MAX: usize = 10;
@@ -57,9 +58,9 @@ impl PointArgs {
                 if position == Position::Latest
                     && let Completeness::Unknown(reason) = Completeness::of(&node.status, Some(0))
                 {
-                    note(&format!(
-                        "warning: the source may have committed more: {reason}"
-                    ));
+                    warn(Warning::Advice(format!(
+                        "the source may have committed more: {reason}"
+                    )));
                 }
                 target::through(client, &position)?
             }

@@ -25,9 +25,10 @@ use kingbus_rows::Format;
 use self::printer::Printer;
 use crate::booleans::BooleanArg as _;
 use crate::client::node_args::NodeArgs;
-use crate::client::{Client, ClientError, note};
+use crate::client::{Client, ClientError};
 use crate::terminal::output::Incomplete;
 use crate::terminal::progress;
+use crate::terminal::warning::{Warning, warn};
 
 /// How long several nodes are tried, unless `--retry` is given.
 const RETRY_DEFAULT: Duration = Duration::from_secs(300);
@@ -221,10 +222,10 @@ impl Consumer<'_> {
                 return Err(refusal.into());
             }
             if failures <= nodes.len() {
-                note(&format!(
-                    "warning: {}. Reconnecting",
+                warn(Warning::Advice(format!(
+                    "{}. Reconnecting",
                     refusal.text.trim_end_matches('.')
-                ));
+                )));
             }
             if failures % nodes.len() == 0 {
                 std::thread::sleep(RETRY_PAUSE);

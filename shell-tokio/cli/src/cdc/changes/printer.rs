@@ -9,7 +9,7 @@ use kingbus_cdc::resume::LinePosition;
 use serde::Deserialize;
 
 use super::Failure;
-use crate::client::note;
+use crate::terminal::warning::{Warning, warn};
 
 /// Longest event. The largest row stays below this even if all its bytes are escaped.
 const EVENT_BYTES_MAX: usize = 1 << 30;
@@ -136,9 +136,8 @@ impl<W: Write> Printer<W> {
             .strip_prefix(b": ")
             .filter(|text| *text != self.warning)
         {
-            note(&format!(
-                "warning: {}",
-                String::from_utf8_lossy(text).trim_end()
+            warn(Warning::Advice(
+                String::from_utf8_lossy(text).trim_end().to_owned(),
             ));
             self.has_omissions |= text.starts_with(OMISSION_PREFIX.as_bytes());
             self.warning = text.to_vec();

@@ -23,10 +23,11 @@ use self::text::{consequences, details, list, missing_sweep};
 use self::verify::VerifyArgs;
 use crate::client::node_args::NodeArgs;
 use crate::client::response;
-use crate::client::{Json, is_unset, note};
+use crate::client::{Json, is_unset};
 use crate::cluster::doctor;
 use crate::terminal::confirm::ConfirmArgs;
 use crate::terminal::output::{done, message};
+use crate::terminal::warning::{Warning, warn};
 
 const CHECKS_SHOWN_MAX: usize = 10;
 
@@ -150,7 +151,7 @@ impl SinkCommand {
                     .flatten()
                     .filter_map(Value::as_str)
                 {
-                    warn(warning);
+                    advise(warning);
                 }
                 if body.settings.kafka.is_some() {
                     sink.warn_of_failed_checks();
@@ -180,7 +181,7 @@ impl SinkCommand {
                 if let Ok(details) = sink.details().and_then(|details| Ok(details.parse()?)) {
                     consequences(&body, details)
                         .iter()
-                        .for_each(|text| warn(text));
+                        .for_each(|text| advise(text));
                 }
                 Ok(())
             }
@@ -239,17 +240,17 @@ impl StaleArgs {
                 .iter()
                 .any(|table| table.reason.is_some_and(StaleReason::leaves_rows));
         if let Some(option) = missing_sweep(&settings).filter(|_| may_have_old_rows) {
-            warn(&format!(
+            advise(&format!(
                 "Without {option}, a repair deletes no rows, so a table that may have old ones stays stale."
             ));
         }
         // The node refuses only a request in which nothing matches.
         let list = self.tables.as_deref().filter(|text| text.contains(','));
         if let Err(error) = verify::require_tables(&status.name, &tables, list) {
-            warn(&error.to_string());
+            advise(&error.to_string());
         }
         if status.state == SinkState::Paused {
-            warn(&format!(
+            advise(&format!(
                 "The sink is paused. The repair starts after `kingbus sinks resume {}`.",
                 status.name
             ));
@@ -261,7 +262,7 @@ impl StaleArgs {
     fn acknowledge(self) -> Result<()> {
         let status = self.sink.details()?.parse()?.status;
         if status.snapshot_error.is_some() {
-            warn(&format!(
+            advise(&format!(
                 "This does not end the stalled snapshot. For that, run `kingbus consumers snapshot {} \
                  --cancel`, and acknowledge again.",
                 status.name
@@ -356,14 +357,14 @@ impl Named {
     fn warn_of_failed_checks(&self) {
         let mut checks = match self.checks().and_then(|checks| Ok(checks.parse()?)) {
             Ok(checks) => checks,
-            Err(error) => return warn(&format!("The destination was not tested: {error:#}")),
+            Err(error) => return advise(&format!("The destination was not tested: {error:#}")),
         };
         checks.retain(|check| matches!(check.verdict, Verdict::Warning | Verdict::Failed));
         for check in checks.iter().take(CHECKS_SHOWN_MAX) {
-            warn(&check.text);
+            advise(&check.text);
         }
         if checks.len() > CHECKS_SHOWN_MAX {
-            warn(&format!(
+            advise(&format!(
                 "`kingbus sinks test {}` shows more problems.",
                 self.name
             ));
@@ -395,8 +396,8 @@ fn generated_secret(added: &Value) -> Option<String> {
     Details::deserialize(added).ok()?.settings.secret
 }
 
-fn warn(text: &str) {
-    note(&format!("warning: {}", printable(text)));
+fn advise(text: &str) {
+    warn(Warning::Advice(printable(text).into_owned()));
 }
 
 #[test]

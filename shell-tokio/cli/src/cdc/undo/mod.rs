@@ -34,6 +34,7 @@ use crate::servers::login_args::LoginArgs;
 use crate::servers::server_at;
 use crate::terminal::confirm::ConfirmArgs;
 use crate::terminal::progress;
+use crate::terminal::warning::Warning;
 
 const USER_HELP: &str = "An account with SELECT, INSERT, UPDATE, DELETE and TRIGGER on the tables";
 const PASSWORD_HELP: &str = "File with that account's password [default: KINGBUS_UNDO_PASSWORD, \
@@ -167,9 +168,10 @@ impl UndoArgs {
             .as_ref()
             .is_some_and(|source| *source != target.identity)
         {
-            summary += &format!(
-                "Warning: {host} is not this stream's source. On a replica, the undo creates errant GTIDs.\n"
-            );
+            let warning = Warning::Advice(format!(
+                "{host} is not this stream's source. On a replica, the undo creates errant GTIDs."
+            ));
+            summary += &format!("{warning}\n");
         }
         // A run that has committed anything would take its own rows for conflicts.
         let has_begun = saved.as_ref().is_some_and(Journal::has_progress);

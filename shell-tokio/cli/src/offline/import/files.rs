@@ -15,7 +15,7 @@ use kingbus_schema::History;
 use kingbus_source::number;
 
 use crate::archive::{EMPTY, listed, open};
-use crate::client::note;
+use crate::terminal::warning::{Warning, warn};
 
 /// Read size.
 const READ_BYTES: u64 = 1 << 20;
@@ -183,7 +183,9 @@ impl Files {
         };
         let mut history = match Download::schemas(bucket, last).await {
             Err(error) if error.is_lost() => {
-                note(&format!("{error}. Importing without the schema history."));
+                warn(Warning::Incomplete(format!(
+                    "{error}. Importing without the schema history."
+                )));
                 None
             }
             other => other?,

@@ -22,9 +22,9 @@ use super::offline::{OfflineNode, has_source};
 use super::{ImportArgs, import};
 use crate::archive::settings::recovery_advice;
 use crate::archive::streams::{self, ArchivedStream, bucket_of};
-use crate::client::note;
 use crate::offline::stopped_node::{StoppedNode, config_of};
 use crate::terminal::output::{detail, done};
+use crate::terminal::warning::{Warning, warn};
 
 impl ImportArgs {
     /// Imports each of the streams that were found, even if another one fails.
@@ -187,12 +187,12 @@ async fn restore(
                 files.may_continue(&state.executed),
                 "it already has binlog that is not in {archive}. Delete the stream first"
             );
-            note(&format!(
-                "warning: the stream '{name}' has another ID in this cluster. All files of {archive} are \
+            warn(Warning::Advice(format!(
+                "the stream '{name}' has another ID in this cluster. All files of {archive} are \
                  imported, and will be archived again in {name}-{}",
                 config.stream_id(),
                 name = archive.name,
-            ));
+            )));
             files
         }
     };

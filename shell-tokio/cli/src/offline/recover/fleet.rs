@@ -18,10 +18,10 @@ use kingbus_store::node::identity::Identity;
 use serde_json::{Value, json};
 
 use super::{ONE_NODE_ONLY, RecoverArgs, force};
-use crate::client::note;
 use crate::offline::stopped_node::{StoppedNode, config_of};
 use crate::status::text::table;
 use crate::terminal::output::{Incomplete, detail, done};
+use crate::terminal::warning::{Warning, warn};
 
 const UNRECOVERED: [Outcome; 3] = [Outcome::NoCopy, Outcome::Undecided, Outcome::Diverged];
 
@@ -33,7 +33,7 @@ pub(super) fn inspect(
 ) -> Result<DataDirectory> {
     let data = directory.path();
     let saved = copies::load(data).unwrap_or_else(|error| {
-        note(&format!("warning: {error}"));
+        warn(Warning::Advice(error.to_string()));
         Saved::default()
     });
     let mut logs = BTreeMap::new();
@@ -42,7 +42,7 @@ pub(super) fn inspect(
         let log = match open::open(&path, cluster.of_stream(copy.stream).server_uuid) {
             Ok(opened) => Some(LogSummary::of(&opened.recovered)),
             Err(OpenError::Corrupt(corruption)) => {
-                note(&format!("warning: {}: {corruption}", path.display()));
+                warn(Warning::Advice(format!("{}: {corruption}", path.display())));
                 None
             }
             Err(OpenError::Failed(text)) => bail!(text),
