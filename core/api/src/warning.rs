@@ -1,4 +1,4 @@
-//! What a command reports besides its result.
+//! Defines the warnings that a command reports besides its result.
 //!
 //! There is no warning for a result that is known beforehand to be wrong, or to lose or leak data. That is
 //! a [`Refusal`](crate::refusal::Refusal), and only an option that names the risk overrides it.
