@@ -34,7 +34,8 @@ pub struct SourceFacts {
     pub semi_sync_enabled: Option<bool>,
     /// Whether the connection is encrypted.
     pub encrypted: bool,
-    /// Whether it has enough semi-sync replicas to do without one. Only a probe asks.
+    /// Whether its semi-sync replicas other than kingbus are enough for a commit. Only a probe asks, and a
+    /// connection that is to defer to a standby.
     pub has_spare_acknowledgements: bool,
     /// The source's binlog settings.
     pub variables: SourceVariables,
@@ -64,8 +65,8 @@ pub type SourceVariables = Arc<BTreeMap<String, String>>;
 /// Exists since MySQL 9.6. Unless it is `OFF`, InnoDB executes cascades, which bypasses the binlog.
 pub const NATIVE_FOREIGN_KEYS: &str = "innodb_native_foreign_keys";
 
-/// Exists since MySQL 8.0.14. It encrypts only the files: replicas receive clear text.
-pub const BINLOG_ENCRYPTION: &str = "binlog_encryption";
+/// The variables of MySQL 8.0.14 and of MariaDB. They encrypt only the files: replicas receive clear text.
+pub const ENCRYPTS_BINLOG: [&str; 2] = ["binlog_encryption", "encrypt_binlog"];
 
 /// The system variables that are read from the source and reported to clients as the store's own.
 pub const MIRRORED_VARIABLES: &[&str] = &[

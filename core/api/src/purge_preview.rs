@@ -54,7 +54,7 @@ pub fn expired(files: &[StoredFile], limits: &Limits, status: &Status, unix_s: u
     }
 }
 
-/// Names the connected replicas and the consumers that have not read all of the `oldest` files.
+/// Names the replicas and the consumers that have not read all of the `oldest` files.
 pub fn readers_of(oldest: &[StoredFile], status: &Status) -> Vec<String> {
     let mut readers = Vec::new();
     for node in &status.nodes {
@@ -67,6 +67,13 @@ pub fn readers_of(oldest: &[StoredFile], status: &Status) -> Vec<String> {
             if oldest.iter().any(reads) {
                 readers.push(format!("replica {} on node {}", replica.client, node.node));
             }
+        }
+    }
+    let number = |name: &str| name.rsplit('.').next()?.parse::<u64>().ok();
+    for replica in &status.disconnected_replicas {
+        let pinned = replica.pinned_file.as_deref().and_then(number);
+        if oldest.iter().any(|file| pinned <= number(&file.name)) {
+            readers.push(format!("disconnected replica {}", replica.client));
         }
     }
     let counts = oldest.iter().map(|file| file.gtids.count());

@@ -43,6 +43,11 @@ impl Default for Limits {
 }
 
 impl Limits {
+    /// Whether nothing is ever purged automatically.
+    pub fn is_unlimited(&self) -> bool {
+        self.bytes.or(self.seconds).or(self.free_bytes).is_none()
+    }
+
     /// Returns a warning if these limits let the binlog grow until it nearly fills the quota.
     pub fn quota_conflict(&self, quota_bytes: u64) -> Option<String> {
         let problem = match self.bytes {

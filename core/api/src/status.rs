@@ -279,6 +279,9 @@ pub struct DisconnectedReplica {
     pub node: u64,
     /// Seconds since it was last seen.
     pub disconnected_s: u64,
+    /// The oldest binlog file that it pins. Null if its position is unknown, so that it pins all files.
+    #[serde(default)]
+    pub pinned_file: Option<String>,
 }
 
 /// A row change consumer.

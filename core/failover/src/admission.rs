@@ -1,6 +1,7 @@
 //! Decides whether a server that an operator names may be configured. Addresses get mistyped, and scripts
 //! are run again after a switchover.
 
+use kingbus_api::facts::ENCRYPTS_BINLOG;
 use kingbus_log::state::failover_state::Server;
 use kingbus_mysql::Observation;
 use serde::{Deserialize, Serialize};
@@ -14,13 +15,15 @@ use crate::view::Stream;
 pub enum Role {
     Source,
     Candidate,
-    /// A source whose commits kingbus would acknowledge, although the operator has not asked for that. Only
-    /// cluster version 7 has it.
-    AcknowledgedSource,
+    /// A server that is not the current source, and is to become it. This role is only about what kingbus
+    /// could expose or weaken there, and only cluster version 7 has it.
+    NewSource {
+        defers_to_standby: bool,
+    },
 }
 
 /// Why it must not be. Each text follows the server's address.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Objection {
     #[error(
         "is writable, has its own history and does not replicate from this stream, so it looks like the \
@@ -57,8 +60,8 @@ pub(crate) enum Objection {
          over HTTP, set semi_sync."
     )]
     Standby,
-    #[error("cannot be checked for semi-sync replicas.")]
-    StandbyUnknown,
+    #[error("cannot be used: {0}.")]
+    Unprotected(String),
 }
 
 impl Topology<'_> {
@@ -70,8 +73,14 @@ impl Topology<'_> {
         seen: Option<&Observation>,
     ) -> Option<Objection> {
         match role {
-            Role::Candidate => self.objection_to_candidate(server, seen?),
-            Role::AcknowledgedSource => self.objection_to_acknowledging(seen),
+            Role::Candidate => self
+                .objection_to_candidate(server, seen?)
+                .or(self.lack_of_protection(server, seen?)),
+            Role::NewSource { defers_to_standby } => {
+                self.lack_of_protection(server, seen?).or(self
+                    .objection_to_acknowledging(seen?)
+                    .filter(|_| defers_to_standby))
+            }
             Role::Source if self.view.is_source(server) => self.objection_to_same_source(server),
             Role::Source if self.view.is_in_maintenance(server) => Some(Objection::Maintenance),
             Role::Source => match seen {
@@ -81,10 +90,19 @@ impl Topology<'_> {
         }
     }
 
-    fn objection_to_acknowledging(&self, seen: Option<&Observation>) -> Option<Objection> {
-        let Some(seen) = seen else {
-            return Some(Objection::StandbyUnknown);
-        };
+    /// A login or ingest would fail later. A server that is already in use raises an alert instead.
+    fn lack_of_protection(&self, server: &Server, seen: &Observation) -> Option<Objection> {
+        if self.view.definition(server).is_some() {
+            return None;
+        }
+        let is_encrypted = ENCRYPTS_BINLOG.iter().any(|name| seen.is_on(name));
+        let is_other_server = Some(seen.uuid) != self.source_uuid();
+        let exposure = (self.view.encryption_refusal).filter(|_| is_encrypted && is_other_server);
+        let text = seen.certificate_risk.as_deref().or(exposure)?;
+        Some(Objection::Unprotected(text.to_owned()))
+    }
+
+    fn objection_to_acknowledging(&self, seen: &Observation) -> Option<Objection> {
         // Another address of the source changes nothing for its standby.
         let acknowledges =
             self.view.semi_sync_since.is_some() && Some(seen.uuid) == self.source_uuid();

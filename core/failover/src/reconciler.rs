@@ -14,7 +14,7 @@ use kingbus_log::state::safeguards::SafeguardChange;
 use kingbus_mysql::{Observation, VisitResult};
 use serde::{Deserialize, Serialize};
 
-use crate::admission::{Objection, Role};
+use crate::admission::Role;
 use crate::choice::{Chooser, Setbacks};
 use crate::hooks::{HOOK_TIMEOUT_MS, HookRuns};
 use crate::liveness::Liveness;
@@ -211,7 +211,9 @@ impl Reconciler {
                 let is_decided_by_log = view.is_source(&server)
                     || view.is_in_maintenance(&server)
                     || view.applied.executed.is_empty();
-                if server.is_service() || is_decided_by_log && role != Role::AcknowledgedSource {
+                if server.is_service()
+                    || is_decided_by_log && !matches!(role, Role::NewSource { .. })
+                {
                     self.refusal_to_admit(view, role, &server, None)
                 } else {
                     self.last_task += 1;
@@ -317,9 +319,6 @@ impl Reconciler {
     ) -> Option<Refusal> {
         let objection = self.topology(view).objection(role, server, seen)?;
         let text = format!("{server} {objection} Nothing was changed.");
-        if objection == Objection::StandbyUnknown {
-            return Some(Refusal::unavailable(text));
-        }
         Some(Refusal::rejected(text))
     }
 

@@ -163,6 +163,11 @@ impl<'a> Topology<'a> {
         (logins.is_private || logins.has_long_password) && self.is_movable(channel)
     }
 
+    /// Whether a channel verifies a MySQL server, with a CA that is unlikely to have signed for the nodes.
+    pub(crate) fn verifies_other_server(&self, channel: &Channel) -> bool {
+        channel.ca.is_some() && channel.source_uuid.is_some() && !self.is_from_store(channel)
+    }
+
     /// Whether a channel bypasses kingbus and replicates from the source.
     pub(crate) fn is_direct(&self, channel: &Channel) -> bool {
         channel.source_uuid.is_some() && channel.source_uuid == self.source_uuid()

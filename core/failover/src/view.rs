@@ -45,6 +45,8 @@ pub struct View<'a> {
     pub source_ids: Option<(u32, Uuid)>,
     pub hooks: HookOptions,
     pub logins: LoginRules,
+    /// Why the stream would refuse another source that encrypts its binlog.
+    pub encryption_refusal: Option<&'static str>,
 }
 
 /// What this node demands of a server that replicates from it.

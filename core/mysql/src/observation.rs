@@ -32,6 +32,8 @@ pub struct Observation {
     pub uuid: Uuid,
     /// `CURRENT_USER()`.
     pub account: String,
+    /// What is wrong with its certificate, although a cached login has succeeded. The shell sets it.
+    pub certificate_risk: Option<String>,
     /// Changes whenever the server restarts.
     pub boot: i64,
     /// A session of kingbus that may still change the server.

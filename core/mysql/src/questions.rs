@@ -48,7 +48,8 @@ const VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name LIKE 'rpl_sem
     'log_replica_updates', 'log_slave_updates', 'binlog_format', 'binlog_row_image', 'binlog_row_metadata', \
     'replica_skip_errors', 'slave_skip_errors', 'tls_version', 'persisted_globals_load', \
     'group_replication_group_name', 'master_info_repository', 'relay_log_info_repository', \
-    'replica_exec_mode', 'slave_exec_mode', 'replica_type_conversions', 'slave_type_conversions')";
+    'replica_exec_mode', 'slave_exec_mode', 'replica_type_conversions', 'slave_type_conversions', \
+    'binlog_encryption')";
 
 const SETTINGS: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('sync_binlog', \
     'innodb_flush_log_at_trx_commit', 'binlog_expire_logs_seconds', 'binlog_expire_logs_auto_purge', \

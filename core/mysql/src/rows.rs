@@ -98,7 +98,8 @@ pub(crate) fn channel(row: &NamedRow<'_>) -> Option<Channel> {
         filters: options(row, &FILTERS),
         has_ca,
         verifies_source: has_ca || verifies_name,
-        ca: (has_ca || verifies_name).then(|| ChannelCa {
+        // MariaDB's default verification needs no CA, and works only between MariaDB servers.
+        ca: (has_ca || verifies_name && !row.contains_key("connection_name")).then(|| ChannelCa {
             file: text("source_ssl_ca_file").to_owned(),
             directory: text("source_ssl_ca_path").to_owned(),
             verifies_name,

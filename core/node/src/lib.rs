@@ -23,6 +23,7 @@ mod ingest;
 pub mod io;
 mod leader_transfer;
 pub mod links;
+mod local_state;
 mod maintenance;
 pub mod members;
 mod node;
@@ -38,6 +39,7 @@ pub mod timeline;
 
 pub use self::config::Config;
 pub use self::consensus::{envelope, force_new_cluster};
+pub use self::local_state::LocalState;
 pub use self::node::{Node, bounds};
 pub use self::peers::control_message::corrupt_node_reports;
 pub use self::ticker::{Ticker, Ticks};

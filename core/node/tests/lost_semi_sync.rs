@@ -76,3 +76,32 @@ fn first_candidate_does_not_hide_an_earlier_loss_of_semi_sync() {
     assert_eq!(failover.expect("a candidate").candidates.len(), 1);
     assert!(has_alert(&mut stage));
 }
+
+#[test]
+fn first_connection_leaves_acknowledgements_to_a_standby_that_stays() {
+    for (stays, acknowledges) in [(true, false), (false, true)] {
+        let mut stage = Stage::start(UUID);
+        stage.configure(|source| source.semi_sync = false);
+        stage.has_standby = true;
+        stage.configure(|source| source.set_defers_to_standby(true));
+        assert_eq!(stage.dump, None);
+
+        // Otherwise it was a closed connection of kingbus.
+        stage.has_standby = stays;
+        stage.wait(2_000);
+        assert!(stage.dump.is_some());
+        for machine in stage.cluster.machines.values() {
+            let source = machine
+                .node
+                .applied()
+                .catalog
+                .source
+                .as_ref()
+                .expect("a source");
+            assert_eq!(
+                (source.semi_sync, source.defers_to_standby()),
+                (acknowledges, false)
+            );
+        }
+    }
+}

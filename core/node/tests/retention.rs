@@ -5,6 +5,7 @@ use kingbus_api::states::DiskState;
 use kingbus_api::status::Status;
 use kingbus_base::sealed::Sealed;
 use kingbus_base::types::{Index, NodeId, SegmentId, Span, Term};
+use kingbus_base::version::Version;
 use kingbus_binlog::event::{Header, kind};
 use kingbus_binlog::gtid::{GtidSet, Tsid, Uuid};
 use kingbus_log::Recovered;
@@ -37,6 +38,10 @@ struct Alone {
 
 impl Alone {
     fn new(limits: Limits) -> Alone {
+        Alone::at(Version::LAST, limits)
+    }
+
+    fn at(supported_version: Version, limits: Limits) -> Alone {
         let members = Members::new(vec![Member::voter(NodeId(2), "n2")]);
         let config = Config {
             id: NodeId(2),
@@ -51,7 +56,7 @@ impl Alone {
             recent_rows_max: 16,
             limits,
             options: Default::default(),
-            supported_version: kingbus_base::version::Version::LAST,
+            supported_version,
             is_named_stream: false,
             upgraded_unix_s: None,
         };
@@ -353,6 +358,34 @@ fn unarchived_binlog_is_kept_while_there_is_space_and_its_gap_until_it_is_acknow
         alone.told(Input::Admin(AdminInput::AcknowledgeArchiveGap { token: 4 }));
         assert!(!has_gap(&alone.status_after(BEGUN + 9_300)));
     }
+}
+
+#[test]
+fn archive_gap_is_an_alert_before_the_upgrade_is_finalized_and_after_a_restart() {
+    let limits = Limits {
+        bytes: Some(0),
+        ..Limits::default()
+    };
+    let has_gap = |status: Status| status.alerts.iter().any(|one| one.name == "archive-gap");
+    let mut alone = Alone::at(Version::MINIMUM, limits);
+    alone.pieces = 1;
+    let options = NodeOptions {
+        has_archive: true,
+        ..NodeOptions::default()
+    };
+    alone.told(Input::Admin(AdminInput::Configured { limits, options }));
+    for _ in 0..3 {
+        alone.told(long_entry());
+    }
+    assert!(!has_gap(alone.status_after(BEGUN)));
+    alone.told(Input::Disk(DiskInput::Free(7 << 20)));
+    assert!(has_gap(alone.status_after(BEGUN + 100)));
+
+    let mut finalized = Alone::new(limits);
+    finalized.told(Input::Admin(AdminInput::Restore(alone.node.local_state())));
+    assert!(has_gap(finalized.status_after(BEGUN)));
+    finalized.told(Input::Admin(AdminInput::AcknowledgeArchiveGap { token: 4 }));
+    assert!(!has_gap(finalized.status_after(BEGUN + 100)));
 }
 
 #[test]

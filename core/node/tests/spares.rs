@@ -26,12 +26,13 @@ pub(crate) struct Stage {
     spare_server: Uuid,
     /// What new connections find.
     pub semi_sync_enabled: Option<bool>,
+    pub has_standby: bool,
     /// The answer to a check, or `None` if the source is frozen.
     is_lease_free: Option<bool>,
     /// The open spares, each with its node.
     spares: BTreeSet<(u64, SpareId)>,
     /// The node and the epoch of the running dump.
-    dump: Option<(u64, Epoch)>,
+    pub dump: Option<(u64, Epoch)>,
 }
 
 impl Stage {
@@ -41,6 +42,7 @@ impl Stage {
             login_failure: None,
             spare_server,
             semi_sync_enabled: Some(true),
+            has_standby: false,
             is_lease_free: Some(true),
             spares: BTreeSet::new(),
             dump: None,
@@ -99,6 +101,7 @@ impl Stage {
                 let facts = SourceFacts {
                     semi_sync: self.semi_sync_enabled.is_some(),
                     semi_sync_enabled: self.semi_sync_enabled,
+                    has_spare_acknowledgements: self.has_standby,
                     ..upstream::empty(UUID)
                 };
                 Some(SourceInput::Established { epoch, facts })

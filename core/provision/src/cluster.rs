@@ -13,6 +13,8 @@ pub struct Cluster {
     pub is_changing_source: bool,
     /// Whether it replicates from the source as a semi-sync replica.
     pub acknowledges: bool,
+    /// Whether it has a retention limit, or an operator has chosen to do without one.
+    pub has_retention_policy: bool,
     /// Includes `purged`.
     pub stored: GtidSet,
     pub purged: GtidSet,

@@ -75,9 +75,9 @@ pub enum Problem {
     )]
     IsReplica(String),
     #[error(
-        "has {unknown} binlog reader(s) that kingbus cannot identify, among: {readers}. One that lags would \
-         fail after the switch to GTIDs. Name each replica with --replica, and stop the other readers or add \
-         --ignore-readers.{guesses}"
+        "has {unknown} binlog reader(s) that kingbus cannot identify, among: {readers}. After the switch to \
+         GTIDs, a replica among them would stop replicating, and so would any reader that lags. Name each \
+         replica with --replica, and stop the other readers or add --ignore-readers.{guesses}"
     )]
     UnknownReaders {
         unknown: usize,
@@ -121,6 +121,11 @@ pub enum Problem {
          behind kingbus with `kingbus replicas attach`, or disable semi-sync on it and restart its receiver."
     )]
     OtherAcknowledger,
+    #[error(
+        "would block all commits once the nodes' disks are full, because kingbus has no retention limit. Run \
+         `kingbus retention set --free 10%`, or accept that with `kingbus retention set --size unlimited`."
+    )]
+    NoRetentionLimit,
     #[error(
         "acknowledges the source's commits, and kingbus does not. They could block without it. Run `kingbus \
          source set --semi-sync` first."

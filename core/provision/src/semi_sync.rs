@@ -40,6 +40,9 @@ pub(crate) fn plan(world: &mut dyn World, is_on: bool) -> Result<Plan, Error> {
     if is_enabled(&seen) {
         return Ok(plan);
     }
+    if !world.cluster()?.has_retention_policy {
+        return Err(Problem::NoRetentionLimit.of(&source));
+    }
     let wanted = SemiSyncSettings {
         timeout_ms: TIMEOUT_MS,
         after_commit: false,

@@ -19,6 +19,7 @@ mod step;
 
 use std::collections::BTreeMap;
 
+use kingbus_api::retention::Limits;
 use kingbus_base::invalid::InvalidValue;
 use kingbus_base::sealed::Sealed;
 use kingbus_log::state::catalog::Catalog;
@@ -28,7 +29,7 @@ use serde_json::Value;
 
 pub use self::export::{HEADER, export};
 pub use self::plan::{Action, Change, Kept, KeyChange, Plan, Problem, Request, plan, plan_section};
-pub use self::schema::{Key, Kind, Section, Type};
+pub use self::schema::{Key, Kind, Pruning, Section, Type};
 pub use self::step::{RegistryStep, Step};
 
 /// The keys of a section, with secrets in plain text. A secret that cannot be read back is null.
@@ -48,6 +49,8 @@ pub trait Secrets {
 pub struct State<'a> {
     pub catalog: &'a Catalog,
     pub registration: Registration<'a>,
+    /// The retention limits of the configuration file, which apply while the catalog has none.
+    pub configured_limits: Limits,
     pub secrets: &'a dyn Secrets,
 }
 

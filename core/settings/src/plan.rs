@@ -1,7 +1,7 @@
 //! Compares the sections of a file with the stored ones.
 //!
-//! What the file gives is set. What it omits is kept, or with `prune` removed, except for secrets, essential
-//! keys, the stream itself and its source.
+//! What the file gives is set. What it omits is kept, or with `prune` removed, except for secrets, a few
+//! other keys, the stream itself and its source.
 
 use std::collections::BTreeMap;
 
@@ -11,6 +11,7 @@ use kingbus_log::state::failover_state::CANDIDATES_MAX;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::schema::Pruning;
 use crate::sections::{self, Edit, Resolved};
 use crate::{Key, Kind, Section, State, Step, Type, Values};
 
@@ -150,6 +151,9 @@ impl<'a> Planner<'a> {
         if !self.given.contains_key(section) {
             return Ok(stored.and_then(|_| self.removal(section)));
         }
+        if self.prune {
+            self.check_required_keys(section)?;
+        }
         let resolved = self.resolve(section, self.prune)?;
         if stored == Some(&resolved.values) {
             return Ok(None);
@@ -170,6 +174,25 @@ impl<'a> Planner<'a> {
             warnings: Vec::from_iter(resolved.warning),
         };
         Ok(Some((change, resolved.steps)))
+    }
+
+    fn check_required_keys(&self, section: &Section) -> Result<(), InvalidValue> {
+        let is_omitted = |key: &Key| {
+            let is_stored = self
+                .stored
+                .get(section)
+                .is_some_and(|keys| keys.contains_key(key.name));
+            key.pruning == Pruning::Refuses
+                && is_stored
+                && !self.given[section].contains_key(key.name)
+        };
+        match section.kind.keys().into_iter().find(is_omitted) {
+            Some(key) => Err(InvalidValue::of(
+                key.name,
+                "missing. It has no default for --prune to restore, so set it or remove the whole table",
+            )),
+            None => Ok(()),
+        }
     }
 
     fn removal(&self, section: &Section) -> Option<(Change, Vec<Step>)> {
@@ -203,7 +226,7 @@ impl<'a> Planner<'a> {
             match given.get(key.name) {
                 Some(value) if is_same_pem(key, value, merged.get(key.name)) => {}
                 Some(value) => drop(merged.insert(key.name.to_owned(), value.clone())),
-                None if prune && !key.is_secret && !key.is_essential => {
+                None if prune && !key.is_secret && key.pruning == Pruning::Resets => {
                     merged.remove(key.name);
                 }
                 None => {}

@@ -33,8 +33,17 @@ pub struct Key {
     pub of_type: Type,
     /// A secret is never exported or shown, and is kept if a file omits it.
     pub is_secret: bool,
-    /// Whether it has no default to return to, so that even `--prune` keeps it.
-    pub is_essential: bool,
+    pub pruning: Pruning,
+}
+
+/// What `--prune` does about a stored key that a table omits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Pruning {
+    Resets,
+    /// The key is optional, but a reset would be unsafe or impossible.
+    Keeps,
+    /// The key has no default.
+    Refuses,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,7 +59,7 @@ pub enum Type {
 const STREAM: &[Key] = &[
     key("listen_port", Type::Number),
     key("quota", Type::Text),
-    essential("copies", Type::Number),
+    kept("copies", Type::Number),
 ];
 const TLS: &[Key] = &[
     key("ssl_mode", Type::Text),
@@ -60,10 +69,7 @@ const TLS: &[Key] = &[
     key("public_key", Type::Pem),
     key("get_public_key", Type::Bool),
 ];
-const LOGIN: &[Key] = &[
-    essential("user", Type::Text),
-    secret("password", Type::Text),
-];
+const LOGIN: &[Key] = &[required("user", Type::Text), secret("password", Type::Text)];
 const REPLICATION: &[Key] = &[
     key("priority", Type::Number),
     key("semi_sync", Type::Bool),
@@ -71,7 +77,7 @@ const REPLICATION: &[Key] = &[
     key("zstd_compression_level", Type::Number),
 ];
 const FAILOVER: &[Key] = &[
-    essential("after", Type::Text),
+    required("after", Type::Text),
     key("promote", Type::Bool),
     key("attach_old_source", Type::Bool),
     key("allow_data_loss", Type::Bool),
@@ -87,7 +93,7 @@ const USER: &[Key] = &[
     secret("password", Type::Text),
     key("privileges", Type::List),
     key("require", Type::Text),
-    essential("plugin", Type::Text),
+    kept("plugin", Type::Text),
 ];
 
 impl Kind {
@@ -114,8 +120,8 @@ impl Kind {
             Kind::Failover => FAILOVER.to_vec(),
             Kind::Retention => RETENTION.to_vec(),
             Kind::User => USER.to_vec(),
-            Kind::RowIndex => vec![essential("tables", Type::Text)],
-            Kind::QueryServer => [&[essential("server", Type::Text)], LOGIN, TLS].concat(),
+            Kind::RowIndex => vec![required("tables", Type::Text)],
+            Kind::QueryServer => [&[required("server", Type::Text)], LOGIN, TLS].concat(),
             Kind::Sink => {
                 let start = key("start", Type::Text);
                 SETTINGS.iter().map(sink_key).chain([start]).collect()
@@ -173,7 +179,11 @@ fn sink_key(setting: &Setting) -> Key {
             sink_settings::Kind::Pem => Type::Pem,
         },
         is_secret: setting.secrecy == Secrecy::Secret,
-        is_essential: setting.name == "kafka",
+        pruning: if setting.name == "kafka" {
+            Pruning::Refuses
+        } else {
+            Pruning::Resets
+        },
     }
 }
 
@@ -182,13 +192,20 @@ const fn key(name: &'static str, of_type: Type) -> Key {
         name,
         of_type,
         is_secret: false,
-        is_essential: false,
+        pruning: Pruning::Resets,
     }
 }
 
-const fn essential(name: &'static str, of_type: Type) -> Key {
+const fn kept(name: &'static str, of_type: Type) -> Key {
     Key {
-        is_essential: true,
+        pruning: Pruning::Keeps,
+        ..key(name, of_type)
+    }
+}
+
+const fn required(name: &'static str, of_type: Type) -> Key {
+    Key {
+        pruning: Pruning::Refuses,
         ..key(name, of_type)
     }
 }

@@ -11,11 +11,7 @@ use kingbus_protocol::accounts::AccountChange;
 pub enum Step {
     Registry(RegistryStep),
     /// Configures the source of a stream that has none.
-    SetSource {
-        source: SourceDefinition,
-        /// Whether the file leaves `semi_sync` at its default.
-        acknowledges_unasked: bool,
-    },
+    SetSource(SourceDefinition),
     /// Has no effect if another server has become the source.
     UpdateSource(SourceDefinition),
     /// Adds a candidate, or changes its connection settings.

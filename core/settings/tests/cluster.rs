@@ -59,6 +59,7 @@ impl Stream {
         State {
             catalog: &self.catalog,
             registration: Registration::Default,
+            configured_limits: Default::default(),
             secrets: self,
         }
     }
@@ -113,7 +114,7 @@ impl Stream {
         let failover = &mut catalog.failover_state;
         match step {
             Step::Registry(_) => panic!("the default stream has no entry"),
-            Step::SetSource { source, .. } => assert_eq!(catalog.source.replace(source), None),
+            Step::SetSource(source) => assert_eq!(catalog.source.replace(source), None),
             Step::UpdateSource(source) => {
                 let old = catalog.source.replace(source.clone());
                 assert_eq!(old.map(|old| old.server()), Some(source.server()));

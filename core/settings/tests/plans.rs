@@ -1,5 +1,6 @@
 //! Tests what a settings file changes, keeps and is refused for.
 
+use kingbus_api::retention::Limits;
 use kingbus_base::sealed::Sealed;
 use kingbus_log::state::failover_state::{Candidate, FailoverChange, Server};
 use kingbus_log::state::streams;
@@ -160,7 +161,7 @@ fn stream_without_a_source_gets_none_from_the_file() {
 fn omitted_sections_and_keys_are_removed_only_by_pruning() {
     let mut stream = configured();
     let before = stream.catalog.clone();
-    let text = "[servers.'db2:3306']\n[sinks.orders]";
+    let text = "[servers.'db2:3306']\nuser = 'kingbus'\n[sinks.orders]\nkafka = 'k1:9092'";
     let plan = stream.apply(&request(text));
     assert_eq!(stream.catalog, before);
     let kept = plan.kept.iter().flat_map(|kept| &kept.keys);
@@ -190,7 +191,7 @@ fn omitted_sections_and_keys_are_removed_only_by_pruning() {
 #[test]
 fn removal_of_the_last_candidate_has_a_warning() {
     let other = "[servers.'db3:3306']\nuser = 'kingbus'\npassword = 'p'";
-    for (text, expected) in [("[servers.'db1:3306']", 1), (other, 0)] {
+    for (text, expected) in [("[servers.'db1:3306']\nuser = 'kingbus'", 1), (other, 0)] {
         let plan = configured().apply(&pruning(text));
         let warnings = plan.changes.iter().flat_map(|change| &change.warnings);
         let count = warnings
@@ -376,4 +377,44 @@ fn stream_loses_copies_only_by_pruning() {
         steps[..],
         [Step::Registry(RegistryStep::SetCopies(1))]
     ));
+}
+
+#[test]
+fn first_retention_table_keeps_the_configured_limits_that_it_omits() {
+    let mut stream = Stream::default();
+    let configured_limits = Limits {
+        free_bytes: Some(4 << 30),
+        ..Limits::default()
+    };
+    let steps = |stream: &Stream, request| {
+        let state = State {
+            configured_limits,
+            ..stream.state()
+        };
+        plan_section(&state, &request, &Section::of(Kind::Retention)).expect("valid")
+    };
+    let text = "[retention]\nage = '7d'";
+    let [Step::SetRetention(Some(limits))] = steps(&stream, request(text))[..] else {
+        panic!("the limits are set");
+    };
+    assert_eq!(limits.free_bytes, configured_limits.free_bytes);
+    stream.catalog.limits = Some(limits);
+    assert!(steps(&stream, pruning(text)).is_empty());
+}
+
+#[test]
+fn pruning_refuses_a_table_that_omits_a_key_without_a_default() {
+    let plan = configured().plan(&pruning(&SETUP.replace("after = \"1500ms\"", "")));
+    let keys = Vec::from_iter(plan.problems.iter().map(|problem| problem.key.as_deref()));
+    assert_eq!(keys, [Some("after")]);
+}
+
+#[test]
+fn file_without_semi_sync_never_asks_for_acknowledgements() {
+    let mut stream = configured();
+    let source = stream.catalog.source.as_mut().expect("a source");
+    assert!(source.defers_to_standby());
+    source.semi_sync = false;
+    source.set_defers_to_standby(false);
+    assert!(stream.plan(&pruning(SETUP)).changes.is_empty());
 }

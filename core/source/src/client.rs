@@ -36,7 +36,8 @@ pub struct Client {
     /// `None` once the login has succeeded.
     login: Option<Login>,
     flavor: Flavor,
-    risk: Option<String>,
+    /// It is `Trusted` unless a full authentication would send the password itself.
+    trust: Trust,
     reader: AnswerReader,
     inbound: Inbound,
     outputs: VecDeque<ClientOutput>,
@@ -78,7 +79,7 @@ impl Client {
             },
             login: Some(Login::default()),
             flavor: Flavor::MySql,
-            risk: None,
+            trust: Trust::Trusted,
             reader: AnswerReader::default(),
             inbound: Inbound::new(PAYLOAD_BYTES_MAX),
             outputs: VecDeque::new(),
@@ -125,7 +126,7 @@ impl Client {
                     self.send(seq.wrapping_add(1), &answer);
                 }
                 login::Next::Done => {
-                    self.risk = login.risk(&self.settings);
+                    self.trust = login.relevant_trust(&self.settings);
                     (self.flavor, self.login) = (login.flavor, None);
                     self.outputs.push_back(ClientOutput::LoggedIn);
                 }
@@ -141,9 +142,9 @@ impl Client {
         }
     }
 
-    /// Describes what is wrong with the server's certificate, although the login has succeeded.
-    pub fn risk(&self) -> Option<&str> {
-        self.risk.as_deref()
+    /// Returns the verdict on the server's certificate after the login, which a cached account passes anyway.
+    pub fn trust(&self) -> Trust {
+        self.trust
     }
 
     /// Returns the flavor of the server, after the login.

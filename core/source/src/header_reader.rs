@@ -1,6 +1,7 @@
 //! Reads the header events of a MariaDB binlog file from a dump by position.
 
 use bytes::BytesMut;
+use kingbus_binlog::event::{Header, kind};
 use kingbus_protocol::packet::Inbound;
 
 use crate::reply::ServerError;
@@ -47,7 +48,9 @@ impl HeaderReader {
                     .map_or("the dump has ended".to_owned(), |error| error.to_string())
                     .into());
             };
-            self.events.push(event.to_vec());
+            if Header::parse(event).is_none_or(|head| head.kind != kind::START_ENCRYPTION) {
+                self.events.push(event.to_vec());
+            }
             if let [_rotate, format, gtids] = &mut *self.events {
                 return Ok(Some([format, gtids].map(std::mem::take)));
             }

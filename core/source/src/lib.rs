@@ -82,6 +82,8 @@ pub struct Settings {
     pub timeout_ms: u64,
     /// Whether to use semi-sync if the source supports it.
     pub semi_sync: bool,
+    /// Whether to count the source's semi-sync replicas before becoming one.
+    pub looks_for_standby: bool,
     pub compression: CompressionSettings,
     pub ssl_mode: SslMode,
     /// The key that encrypts the password on a connection without TLS.

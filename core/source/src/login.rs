@@ -104,14 +104,15 @@ impl Login {
         self.compression
     }
 
-    /// Describes what an unverified certificate means for the account that has logged in.
-    pub(super) fn risk(&self, settings: &Settings) -> Option<String> {
-        let sends_password = matches!(self.challenge, Some((Plugin::CachingSha2, _)));
-        let risk = self.trust(settings).risk();
-        risk.filter(|_| self.encrypted && sends_password)
+    /// The certificate matters only to an account whose full authentication sends the password over TLS.
+    pub(super) fn relevant_trust(&self, settings: &Settings) -> Trust {
+        if self.encrypted && matches!(self.challenge, Some((Plugin::CachingSha2, _))) {
+            return self.trust(settings);
+        }
+        Trust::Trusted
     }
 
-    /// Whoever can choose the public key gets the password anyway, by not offering TLS.
+    /// A server that can choose the public key gets the password anyway, by not offering TLS.
     fn trust(&self, settings: &Settings) -> Trust {
         match settings.public_key {
             PublicKey::Fetched => Trust::Trusted,

@@ -12,9 +12,8 @@ use crate::{Failure, Misconfiguration, Release};
 /// An empty name stands for the oldest file, whose start tells what has been purged.
 pub(crate) const FACTS: &str = "SELECT VERSION(), @@GLOBAL.SERVER_ID, @@GLOBAL.BINLOG_CHECKSUM, \
     BINLOG_GTID_POS('', 4), @@GLOBAL.GTID_SLAVE_POS, @@GLOBAL.GTID_BINLOG_STATE";
-pub(crate) const VARIABLES: [&str; 7] = [
+pub(crate) const VARIABLES: [&str; 6] = [
     "binlog_storage_engine",
-    "encrypt_binlog",
     "gtid_domain_id",
     "gtid_strict_mode",
     WAIT_POINT,
@@ -89,8 +88,6 @@ pub fn unsupported(variables: &BTreeMap<String, String>) -> Option<&'static str>
         )
     } else if is_set("binlog_storage_engine") {
         Some("binlog_storage_engine is not supported. Remove it from my.cnf and restart the server")
-    } else if is_set("encrypt_binlog") {
-        Some("encrypt_binlog is not supported. Turn it off, or use a replica without it")
     } else if !is_set("gtid_strict_mode") {
         Some("gtid_strict_mode is OFF. Run SET GLOBAL gtid_strict_mode = ON, and add it to my.cnf")
     } else {
@@ -183,11 +180,7 @@ mod tests {
     fn unsupported_settings_are_named() {
         let strict = BTreeMap::from([("gtid_strict_mode".to_owned(), "ON".to_owned())]);
         assert_eq!(unsupported(&strict), None);
-        for (name, value) in [
-            ("wsrep_on", "ON"),
-            ("encrypt_binlog", "ON"),
-            ("binlog_storage_engine", "innodb"),
-        ] {
+        for (name, value) in [("wsrep_on", "ON"), ("binlog_storage_engine", "innodb")] {
             let mut variables = strict.clone();
             variables.insert(name.to_owned(), value.to_owned());
             assert!(unsupported(&variables).unwrap().contains(name));

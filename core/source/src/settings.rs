@@ -128,8 +128,8 @@ pub struct SourceChange {
     pub update: Option<SourceUpdate>,
     /// Whether the source is then replaced, which also ends a pause, a refusal and an operation.
     pub names_server: bool,
-    /// Whether kingbus would start to acknowledge a server's commits without being told to.
-    pub acknowledges_unasked: bool,
+    /// Whether the server is not the current source.
+    pub is_new: bool,
     pub definition: SourceDefinition,
 }
 
@@ -142,9 +142,11 @@ impl SourceChange {
     ) -> Result<SourceChange, SettingError> {
         let names_server = named.server.is_some();
         let names_semi_sync = named.semi_sync.is_some();
-        let definition = named.merge(catalog.source.as_ref())?;
+        let mut definition = named.merge(catalog.source.as_ref())?;
         let is_new =
             catalog.source.as_ref().map(SourceDefinition::server) != Some(definition.server());
+        let was_undecided = (catalog.source.iter()).any(SourceDefinition::defers_to_standby);
+        definition.set_defers_to_standby(!names_semi_sync && (is_new || was_undecided));
         // Accounts are replicated, so a new password is also the candidates'.
         let before = catalog.source.as_ref().filter(|before| {
             (before.server(), &before.user) == (definition.server(), &definition.user)
@@ -165,7 +167,7 @@ impl SourceChange {
         Ok(SourceChange {
             update,
             names_server,
-            acknowledges_unasked: is_new && definition.semi_sync && !names_semi_sync,
+            is_new,
             definition,
         })
     }
@@ -199,7 +201,7 @@ mod tests {
                 ..Catalog::default()
             };
             let change = SourceChange::plan(named, &catalog, |a, b| a == b);
-            change.expect("valid").acknowledges_unasked
+            change.expect("valid").definition.defers_to_standby()
         };
         let db1 = account("db1", "repl", "p");
         let told = NamedSettings {
@@ -210,7 +212,12 @@ mod tests {
         assert!(unasked(db1.clone(), None));
         assert!(unasked(account("db2", "repl", "p"), stored.clone()));
         assert!(!unasked(told, None));
-        assert!(!unasked(db1, stored));
+        assert!(!unasked(db1.clone(), stored.clone()));
+
+        let mut undecided = stored.expect("valid");
+        undecided.set_defers_to_standby(true);
+        assert_eq!(undecided.compression.algorithms.to_string(), "uncompressed");
+        assert!(unasked(db1, Some(undecided)));
     }
 
     /// Returns a source in which no setting has its default.

@@ -4,7 +4,7 @@
 use std::str::FromStr;
 use std::sync::Arc;
 
-use kingbus_api::facts::{BINLOG_ENCRYPTION, MIRRORED_VARIABLES, NATIVE_FOREIGN_KEYS, SourceFacts};
+use kingbus_api::facts::{ENCRYPTS_BINLOG, MIRRORED_VARIABLES, NATIVE_FOREIGN_KEYS, SourceFacts};
 use kingbus_binlog::Flavor;
 
 use super::lease::{holder_query, is_unsupported};
@@ -69,7 +69,7 @@ enum Step {
     Kind,
     /// Counts the source's semi-sync replicas.
     SemiSyncClients,
-    /// Asks how many of this many a commit needs.
+    /// Asks whether this many other replicas are enough for a commit.
     SemiSyncCount(u64),
     /// Checks that no other cluster holds the lease.
     Lease,
@@ -210,6 +210,15 @@ impl Setup {
         query(&text)
     }
 
+    fn after_queries(&self) -> Option<Step> {
+        match self.purpose {
+            Purpose::Dump if self.lease.is_some() => Some(Step::Lease),
+            Purpose::Dump => Some(Step::Heartbeat),
+            Purpose::Queries => None,
+            Purpose::Spare => Some(Step::ConnectionLimit),
+        }
+    }
+
     /// Returns the next step; None at the end.
     fn next(&mut self, settings: &Settings, answer: Answer) -> Result<Option<Step>, Failure> {
         if let Some(lacks) = &self.lacks {
@@ -253,10 +262,9 @@ impl Setup {
                     .as_ref()
                     .is_some_and(|facts| facts.semi_sync_enabled == Some(true));
                 return Ok(match self.purpose {
-                    Purpose::Dump if self.lease.is_some() => Some(Step::Lease),
-                    Purpose::Dump => Some(Step::Heartbeat),
-                    Purpose::Queries => is_semi_sync.then_some(Step::SemiSyncClients),
-                    Purpose::Spare => Some(Step::ConnectionLimit),
+                    Purpose::Queries if is_semi_sync => Some(Step::SemiSyncClients),
+                    _ if is_semi_sync && settings.looks_for_standby => Some(Step::SemiSyncClients),
+                    Purpose::Dump | Purpose::Queries | Purpose::Spare => self.after_queries(),
                 });
             }
             (Step::ConnectionLimit, answer) => {
@@ -265,15 +273,18 @@ impl Setup {
             }
             (Step::IdleTimeout, _) => return Ok(Some(Step::Heartbeat)),
             (Step::SemiSyncClients, answer) => {
-                return Ok(answer
-                    .number()
-                    .filter(|clients| *clients > 1)
-                    .map(Step::SemiSyncCount));
+                // A probe runs beside the replication connection.
+                let own = u64::from(self.purpose == Purpose::Queries);
+                let others = answer.number().unwrap_or(0).saturating_sub(own);
+                if others == 0 {
+                    return Ok(self.after_queries());
+                }
+                return Ok(Some(Step::SemiSyncCount(others)));
             }
-            (Step::SemiSyncCount(clients), answer) => {
+            (Step::SemiSyncCount(others), answer) => {
                 let facts = self.facts.as_mut().expect("an earlier step brings them");
-                facts.has_spare_acknowledgements = clients > answer.number().unwrap_or(1);
-                return Ok(None);
+                facts.has_spare_acknowledgements = others >= answer.number().unwrap_or(1);
+                return Ok(self.after_queries());
             }
             (Step::Lease, Answer::Rows(rows)) if rows == [[None]] => {
                 return Ok(Some(Step::Heartbeat));
@@ -531,12 +542,8 @@ fn source_variables(flavor: Flavor) -> impl Iterator<Item = &'static str> {
     MIRRORED_VARIABLES
         .iter()
         .copied()
-        .chain([
-            "server_id",
-            "server_uuid",
-            NATIVE_FOREIGN_KEYS,
-            BINLOG_ENCRYPTION,
-        ])
+        .chain(["server_id", "server_uuid", NATIVE_FOREIGN_KEYS])
+        .chain(ENCRYPTS_BINLOG)
         .chain(
             mariadb::VARIABLES
                 .into_iter()

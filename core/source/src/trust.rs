@@ -42,7 +42,7 @@ pub enum Trust {
 
 impl Trust {
     /// Fails unless the password may be sent.
-    pub(crate) fn check(self) -> Result<(), Failure> {
+    pub fn check(self) -> Result<(), Failure> {
         let (cause, retry) = match self {
             Trust::Trusted | Trust::Exempt => return Ok(()),
             Trust::NoCa => (Misconfiguration::NoCa, Retry::Seldom),
@@ -54,7 +54,7 @@ impl Trust {
     }
 
     /// Describes the consequence for a login that has succeeded.
-    pub(crate) fn risk(self) -> Option<String> {
+    pub fn risk(self) -> Option<String> {
         let consequence = match self {
             Trust::Trusted => return None,
             Trust::Exempt => "another server at this address could obtain the password",
@@ -82,8 +82,9 @@ impl Trust {
 #[derive(Debug)]
 pub struct KnownServers(BTreeMap<StreamId, BTreeMap<Server, Known>>);
 
-#[derive(Debug, Default)]
-struct Known {
+/// What is known about one server.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Known {
     is_source: bool,
     stored: Option<ServerCa>,
     /// The key that this process saw first. It applies until the log has one.
@@ -123,6 +124,16 @@ impl KnownServers {
             known.stored = applied.server_ca(&server);
             known.is_source = source == Some(server);
         }
+    }
+
+    /// Returns a stream's servers, for a command that logs in to them from another process.
+    pub fn export(&self, stream: StreamId) -> Vec<(Server, Known)> {
+        Vec::from_iter(self.0.get(&stream).cloned().unwrap_or_default())
+    }
+
+    /// Adopts the result of [`export`](Self::export).
+    pub fn import(&mut self, stream: StreamId, servers: Vec<(Server, Known)>) {
+        self.0.insert(stream, servers.into_iter().collect());
     }
 
     pub fn remove(&mut self, stream: StreamId) {

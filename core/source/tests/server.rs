@@ -41,6 +41,7 @@ pub(crate) fn settings() -> Settings {
         compression: CompressionSettings::default(),
         ssl_mode: SslMode::Disabled,
         public_key: PublicKey::Fetched,
+        looks_for_standby: false,
         rsa_encrypt: |pem, plain| Ok([pem.as_bytes(), plain].concat()),
     }
 }

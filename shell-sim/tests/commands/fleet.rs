@@ -235,6 +235,7 @@ impl Fleet {
             source: address(self.source),
             is_changing_source: self.failover_began_ms.is_some(),
             acknowledges: true,
+            has_retention_policy: true,
             stored: self.stored(),
             purged: self.purged.clone(),
             server_id: NODE_ID.into(),

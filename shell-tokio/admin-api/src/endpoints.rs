@@ -37,7 +37,7 @@ use crate::settings::{
 };
 use crate::source::{
     FailoverUpdate, NewCa, NewCandidate, NewComparison, NewFailover, NewSwitch, Precheck,
-    ReplicaSettings, SourceSettings,
+    RecordedCas, ReplicaSettings, SourceSettings,
 };
 use crate::streams::{NewStream, StreamMove, StreamRebuild, StreamSettings};
 
@@ -99,6 +99,7 @@ pub const START_MAINTENANCE: Endpoint<Id, (), (), Done> =
     at("PUT /v1/source/candidates/{server}/maintenance");
 pub const END_MAINTENANCE: Endpoint<Id, (), (), Done> =
     at("DELETE /v1/source/candidates/{server}/maintenance");
+pub const RECORDED_CAS: Endpoint<(), (), (), RecordedCas> = at("GET /v1/source/cas");
 pub const ACCEPT_CA: Endpoint<(), (), NewCa, Done> = at("POST /v1/source/accept-ca");
 pub const RECORD_COMPARISON: Endpoint<Id, (), NewComparison, Done> =
     at("POST /v1/source/candidates/{server}/comparison");

@@ -3,7 +3,9 @@
 use std::ops::Not;
 
 use kingbus_api::status::{SourceStatus, Status};
+use kingbus_log::state::failover_state::Server;
 use kingbus_platform::config::new_source::NewSource;
+use kingbus_source::trust::Known;
 use serde::{Deserialize, Serialize};
 
 /// The stored settings of the source, without its password and private key.
@@ -56,6 +58,14 @@ pub struct NewCandidate {
     pub server: NewSource,
     /// Lower values are preferred; defaults to the candidate's current priority, or to 100.
     pub priority: Option<u32>,
+}
+
+/// The CAs by which a node recognizes a stream's servers.
+#[derive(Deserialize, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct RecordedCas {
+    #[cfg_attr(feature = "schema", schemars(with = "serde_json::Value"))]
+    pub servers: Vec<(Server, Known)>,
 }
 
 /// Body of `POST /v1/source/accept-ca`.

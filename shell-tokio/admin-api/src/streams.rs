@@ -20,6 +20,9 @@ pub struct NewStream {
     pub port: Option<u16>,
     /// Ingest pauses while this many bytes of binlog are retained.
     pub quota_bytes: Option<u64>,
+    /// Whether to reuse a deleted stream's name, although its replicas would replicate from this stream.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_old_replicas: bool,
 }
 
 /// The settings of a stream that are to change.

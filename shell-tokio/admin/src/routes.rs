@@ -63,6 +63,7 @@ pub(crate) fn internal() -> Vec<Route> {
         declared(endpoints::EXPORT_SETTINGS, settings::export, ""),
         declared(endpoints::DIFF_SETTINGS, settings::diff, ""),
         declared(endpoints::APPLY_SETTINGS, settings::apply, ""),
+        declared(endpoints::RECORDED_CAS, source::recorded_cas, ""),
         // The `kingbus leader transfer` of 1.2 calls it.
         route("POST /handover", members::handover, ""),
     ]

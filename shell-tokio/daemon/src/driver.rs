@@ -27,6 +27,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until};
 
 use crate::ca_sync::CaSync;
+use crate::local_state::LocalStateFile;
 
 /// Maximum number of inputs per batch.
 const BATCH_MAX: usize = 64;
@@ -49,6 +50,7 @@ pub(crate) struct EffectSinks {
     pub accounts: Arc<StoredAccounts>,
     pub disk: Disk,
     pub cas: CaSync,
+    pub local_state: LocalStateFile,
     /// Pending admin requests.
     pub requests: Arc<NodeHandle>,
 }
@@ -118,6 +120,9 @@ impl Driver {
 
     async fn drive(&mut self, mut stop: oneshot::Receiver<()>) -> Result<(), DriverError> {
         self.effects()?;
+        if let Some(saved) = self.outlets.local_state.saved() {
+            self.step(Input::Admin(AdminInput::Restore(saved)))?;
+        }
         let timer = sleep_until(self.next_wakeup());
         tokio::pin!(timer);
         let (mut from_disk, mut inputs) = (Vec::new(), Vec::new());
@@ -170,6 +175,10 @@ impl Driver {
                 self.ticker.allow_batches(!is_alone);
                 self.outlets.requests.publish(self.node.copy_status());
                 self.report_cas()?;
+                let tasks = &self.outlets.requests.tasks;
+                self.outlets
+                    .local_state
+                    .save(self.node.local_state(), tasks);
             }
             if !self.outlets.disk.tick() {
                 return Err(DriverError::DiskGone);

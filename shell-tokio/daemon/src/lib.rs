@@ -7,6 +7,7 @@ mod copy;
 mod corrupt;
 pub(crate) mod driver;
 mod host;
+mod local_state;
 pub mod logging;
 mod ports;
 pub mod recovery;

@@ -29,6 +29,7 @@ use tokio::sync::oneshot;
 
 use crate::ca_sync::CaSync;
 use crate::driver::{Driver, EffectSinks};
+use crate::local_state::LocalStateFile;
 
 const CLUSTER: Uuid = Uuid([7; 16]);
 
@@ -70,6 +71,7 @@ fn run(data: &Path, sources: &[&str]) -> Box<Status> {
         accounts: Arc::default(),
         disk: Disk::start(opened.storage, &reader, answers),
         cas: CaSync::open(requests.stream, data),
+        local_state: LocalStateFile::open(data),
         requests: requests.clone(),
     };
     let config = Config {

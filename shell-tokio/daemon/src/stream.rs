@@ -39,6 +39,7 @@ use super::ports::{STOP_TIMEOUT, StreamPorts};
 use super::{Process, node_config};
 use crate::archiver;
 use crate::ca_sync::CaSync;
+use crate::local_state::LocalStateFile;
 
 /// Maximum number of logs that are recovered at once.
 const OPENINGS_MAX: usize = 8;
@@ -177,6 +178,7 @@ impl NewStream {
         };
         let outlets = EffectSinks {
             cas: CaSync::open(self.config.stream_id(), &self.config.data),
+            local_state: LocalStateFile::open(&self.config.data),
             peers: StreamPeers::new(
                 node.stream,
                 process.switchboard.clone(),

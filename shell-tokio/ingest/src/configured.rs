@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use kingbus_api::refusal::{ErrorCode, Refusal};
-use kingbus_log::state::catalog::{SourceDefinition, SourceUpdate};
+use kingbus_api::refusal::Refusal;
+use kingbus_log::state::catalog::SourceDefinition;
 use kingbus_node::io::Event;
 use kingbus_platform::config::Source;
 use kingbus_platform::secret::{Keys, Secret};
@@ -103,7 +103,6 @@ impl ConfiguredSource {
             .events
             .subscribe(|event| matches!(event, Event::CaughtUp | Event::SourceChanged { .. }));
         let mut logged = None;
-        let mut is_empty;
         loop {
             while !self.requests.events.is_caught_up() {
                 changes.wait().await;
@@ -111,9 +110,7 @@ impl ConfiguredSource {
             let Some(status) = self.requests.next_status().await else {
                 return;
             };
-            let store = Store::from(&*status);
-            is_empty = store.is_empty;
-            match configured::decide((host, *port), section, &store) {
+            match configured::decide((host, *port), section, &Store::from(&*status)) {
                 Decision::Apply => {
                     let Err(refusal) = self.apply(&changed).await else {
                         info!("configured the source {host}:{port} from the configuration file");
@@ -143,56 +140,7 @@ impl ConfiguredSource {
                 }
             }
         }
-        self.clone().remember().await;
-        if is_empty && self.source.semi_sync.is_none() {
-            self.acknowledge_unless_standby().await;
-        }
-    }
-
-    /// Turns on acknowledgements for a new cluster whose source could not be checked when it was stored.
-    async fn acknowledge_unless_standby(&self) {
-        let server = definition(&self.source, &self.keys).server();
-        while let Some(status) = self.requests.next_status().await {
-            let catalog = self.requests.catalog().await;
-            if let Ok(catalog) = catalog {
-                let is_undecided =
-                    |one: &SourceDefinition| one.server() == server && !one.semi_sync;
-                let Some(stored) = catalog.source.filter(is_undecided) else {
-                    return;
-                };
-                // Ingest finds out when the source is up, and knows how often it may try.
-                if status.source.state.is_connected() && self.decide_semi_sync(stored).await {
-                    return;
-                }
-                // The leader has decided, or has been told.
-                if status.leader.is_some_and(|id| id != status.node) && catalog.identity.is_some() {
-                    return;
-                }
-            }
-            sleep(RETRY_DELAY).await;
-        }
-    }
-
-    /// Returns whether it is decided.
-    async fn decide_semi_sync(&self, mut source: SourceDefinition) -> bool {
-        match self.requests.check_standby(&source).await {
-            Ok(()) => {
-                source.semi_sync = true;
-                let update = SourceUpdate {
-                    definition: Some(source),
-                    resealed: Vec::new(),
-                };
-                self.requests.update_source(update).await.is_ok()
-            }
-            Err(refusal) if refusal.code == ErrorCode::Rejected => {
-                warn!(
-                    "not acknowledging commits, because the source has a semi-sync replica. If kingbus is to \
-                     replace it, run `kingbus source set --semi-sync`"
-                );
-                true
-            }
-            Err(_) => false,
-        }
+        self.remember().await;
     }
 
     /// Stores the section. For the current source, only what was edited overrides the stored settings.
@@ -202,9 +150,7 @@ impl ConfiguredSource {
             definition(&self.source, &self.keys),
         );
         if catalog.source.as_ref().map(SourceDefinition::server) != Some(definition.server()) {
-            if self.source.semi_sync.is_none() {
-                definition.semi_sync = self.requests.check_standby(&definition).await.is_ok();
-            }
+            definition.set_defers_to_standby(self.source.semi_sync.is_none());
             return self.requests.set_source(Some(definition)).await;
         }
         let mut edits = configured::edits(&definition, self.source.tls.mode.is_some(), changed);

@@ -91,7 +91,7 @@ impl SqlClient {
                 Err(failure) => login.failed(failure),
             }
             let mut session = result?;
-            known_servers::lock().set_problem(&server.server(), session.client.risk());
+            known_servers::lock().set_problem(&server.server(), session.risk().as_deref());
             if options.like.is_none() {
                 session.client.query(SESSION_SETUP);
                 if let ClientOutput::Reply(Reply::Error { code, message }) =
@@ -163,6 +163,19 @@ impl SqlClient {
                 }
             }
         }
+    }
+
+    /// Describes what is wrong with the server's certificate, although the login has succeeded.
+    pub fn risk(&self) -> Option<String> {
+        self.client.trust().risk()
+    }
+
+    /// Fails if a full authentication would have failed, and only a cached one has succeeded.
+    pub fn check_certificate(&self) -> Result<(), Failure> {
+        self.client.trust().check().map_err(|mut failure| {
+            failure.text = failure.text.replace("HOST:PORT", &self.address);
+            failure.at(&self.address)
+        })
     }
 
     pub fn flavor(&self) -> Flavor {
@@ -336,6 +349,7 @@ pub fn login_settings(server: &SourceDefinition, keys: &Keys) -> Result<Settings
         heartbeat_ms: 0,
         timeout_ms: 0,
         semi_sync: server.semi_sync,
+        looks_for_standby: server.defers_to_standby(),
         compression: server.compression.clone(),
         ssl_mode: server.encryption.mode,
         public_key: server.encryption.public_key.clone(),

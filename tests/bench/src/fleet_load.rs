@@ -88,7 +88,10 @@ impl FleetLoad {
             self.scripted.iter().for_each(|source| source.write(1));
             connection.query_drop(&insert).expect("new rows");
             match round % (2 * CHURN_ROUNDS) {
-                0 => drop(node.add_scripted("passing", json!({})).commit()),
+                0 => drop(
+                    node.add_scripted("passing", json!({"allow_old_replicas": true}))
+                        .commit(),
+                ),
                 CHURN_ROUNDS => drop(node.eventually(&["streams", "remove", "passing", "--yes"])),
                 _ => {}
             }

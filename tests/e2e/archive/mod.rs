@@ -240,3 +240,31 @@ fn bucket_of_google_is_reached_at_its_endpoint() {
     fill(&source, 3, 100);
     assert_archived(&cluster.nodes[0], &source, &scratch.directory("files"));
 }
+
+#[test]
+fn slow_upgraded_node_writes_nothing_to_a_new_bucket_without_a_key() {
+    let scratch = Scratch::new("archive-keyless");
+    let s3 = S3::start(&scratch, "binlog");
+    let (mut cluster, source) = stage(&scratch, 1, "");
+    let node = &mut cluster.nodes[0];
+    let remove = |file: &Path, line: &str| {
+        let before = fs::read_to_string(file).expect("it exists");
+        assert!(before.contains(line), "{before}");
+        fs::write(file, before.replace(line, "")).expect("written");
+    };
+    node.stop();
+    remove(&node.data().join("node.toml"), "requires_protection = true");
+    let section = format!(
+        "url = \"s3://binlog/shop\"\nendpoint = \"{}\"\n",
+        s3.endpoint()
+    );
+    node.archive(&section);
+    remove(&node.config(), "encrypt = false");
+    node.start();
+    fill(&source, 3, 100);
+    node.wait_output(&["status"], "Nothing is archived");
+    node.stop();
+    node.archive(&section);
+    node.start();
+    assert_archived(node, &source, &scratch.directory("files"));
+}

@@ -3,7 +3,8 @@
 use std::fs;
 use std::time::{Duration, SystemTime};
 
-use kingbus_harness::mysqld::Version;
+use kingbus_harness::check::{follow, wait_same_executed};
+use kingbus_harness::mysqld::{REPL, Version};
 use kingbus_harness::{alerts, wait};
 
 use super::{Stage, host};
@@ -274,4 +275,36 @@ fn slow_account_of_the_guide_is_enough() {
         .operator
         .run(&line)
         .expect(1, "REVOKE TRIGGER ON `shop`");
+}
+
+#[test]
+fn slow_server_that_is_known_to_differ_is_backed_up_only_by_force() {
+    let stage = Stage::start("backup-differs", Version::V8_4, "");
+    let replica = stage.empty_server("replica");
+    follow(&replica, &[stage.node().port()]);
+    wait_same_executed(&stage.source, &replica);
+    replica.run(&[
+        "SET sql_log_bin = 0",
+        "DELETE FROM shop.orders",
+        "SET GLOBAL super_read_only = ON",
+    ]);
+    let address = format!("127.0.0.1:{}", replica.port());
+    let add = ["candidates", "add", &address, "--user", REPL];
+    let (output, is_done) = stage.node().command(&add, Some(REPL));
+    assert!(is_done, "{output}");
+    stage
+        .operator
+        .run(&format!("replicas compare {address}"))
+        .expect(1, "missing");
+    stage
+        .node()
+        .wait_output(&["candidates", "list"], "Differs from the source");
+
+    let create = format!("backups create {}", host(&replica));
+    stage.operator.run(&create).expect(1, "--force");
+    assert_eq!(stage.backup_objects(), [""; 0]);
+    stage
+        .operator
+        .run(&format!("{create} --force"))
+        .expect(3, "Created");
 }

@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use kingbus_harness::check::{assert_same_data, follow, wait_same_executed};
-use kingbus_harness::kingbus::Cluster;
 use kingbus_harness::mysqld::{REPL, Server, Version};
 use kingbus_harness::process::Process;
 use kingbus_harness::scratch::Scratch;
@@ -409,7 +408,7 @@ fn converted_configuration_starts_a_node() {
 }
 
 #[test]
-fn kingbus_acknowledges_beside_a_standby_only_if_told_to() {
+fn init_leaves_the_acknowledgements_to_a_standby() {
     let scratch = Scratch::new("init-standby");
     let start = |name, flag| Server::start_version(&scratch, name, Version::Maria11_8, &[flag]);
     let source = start("source", "--rpl-semi-sync-master-enabled");
@@ -429,34 +428,4 @@ fn kingbus_acknowledges_beside_a_standby_only_if_told_to() {
     source.run(&["CREATE DATABASE shop"]);
     wait_same_executed(&source, &standby);
     assert!(!init_acknowledges());
-
-    // The node decides for itself if its file does not say.
-    let other = Scratch::new("file-standby");
-    let mut unasked = Cluster::prepare(&other, 1, false);
-    let file = unasked.nodes[0].config();
-    let text = fs::read_to_string(&file).expect("a configuration");
-    let section =
-        format!("[source]\nhost = \"{address}\"\nuser = \"{REPL}\"\npassword = \"{REPL}\"\n");
-    fs::write(&file, text + &section).expect("written");
-    unasked.bootstrap();
-    unasked.wait_source("streaming");
-    unasked.nodes[0].wait_output(&["source", "show"], "semi_sync: false");
-    drop(unasked);
-
-    let cluster = Cluster::start(&scratch, 1);
-    let node = &cluster.nodes[0];
-    let set = ["source", "set", "--host", &address, "--user", REPL];
-    let (output, is_done) = node.command(&set, Some(REPL));
-    assert!(!is_done && output.contains("--semi-sync=false"), "{output}");
-    assert!(
-        node.command(&[&set[..], &["--semi-sync"]].concat(), Some(REPL))
-            .1
-    );
-    node.wait_output(&["status"], "not guaranteed");
-    node.succeeds(&["source", "set", "--semi-sync=false"]);
-    node.wait_output_without(
-        &["doctor"],
-        "kingbus does not acknowledge",
-        "--semi-sync=false`",
-    );
 }

@@ -9,4 +9,5 @@ mod lockout;
 mod managed;
 mod protection;
 mod session_modes;
+mod standby;
 mod start;

@@ -131,7 +131,7 @@ fn a_replica_gets_the_purged_gtids_error_and_a_lagging_node_catches_up() {
 
 #[test]
 fn slow_stopped_replica_pins_its_binlog_until_it_is_forgotten() {
-    let stage = Topology::start("stopped-replica", 1, Versions::all(V8_0), &[]);
+    let mut stage = Topology::start("stopped-replica", 1, Versions::all(V8_0), &[]);
     let node = &stage.cluster.nodes[0];
     let count = |key: &str| {
         node.status()
@@ -156,7 +156,17 @@ fn slow_stopped_replica_pins_its_binlog_until_it_is_forgotten() {
         (count("disconnected_replicas") == Some(1)).then_some(())
     });
     let newest = stage.source.newest_binlog();
-    node.refuses(&["purge", "--before", &newest], "kingbus replicas forget");
+    let purge = ["purge", "--before", &newest];
+    node.refuses(&purge, "kingbus replicas forget");
+    node.wait_output(
+        &[&purge[..], &["--dry-run"]].concat(),
+        "disconnected replica",
+    );
+
+    stage.cluster.nodes[0].kill();
+    stage.cluster.nodes[0].start();
+    stage.cluster.wait_source("streaming");
+    stage.cluster.nodes[0].refuses(&purge, "kingbus replicas forget");
     stage.cluster.purge(&newest);
 }
 

@@ -228,7 +228,7 @@ fn archive_alone_restores_the_streams() {
     let node = &mut cluster.nodes[0];
     let [_, logs, shop] = [("shop", 1), ("logs", 2), ("shop", 3)].map(|(name, id)| {
         attempt(node, &format!("streams remove {name} --yes"));
-        let source = node.add_scripted(name, json!({}));
+        let source = node.add_scripted(name, json!({"allow_old_replicas": true}));
         source.write(2);
         wait_archived(node, &format!("{name}-{id}"), &source.executed());
         source

@@ -163,7 +163,12 @@ fn no_byte_account_or_token_crosses_streams() {
             .then_some(())
     });
     run(node, "streams remove b --yes");
-    run(node, "streams add b");
+    refused(node, "streams add b", "its replicas would apply");
+    let file = scratch.path().join("settings.toml");
+    std::fs::write(&file, "[streams.b]\ncopies = 1\n").expect("written");
+    let apply = format!("settings apply {} --yes", file.display());
+    refused(node, &apply, "its replicas would apply");
+    run(node, "streams add b --allow-old-replicas");
     wait_copies(node, &["a.1.1", "b.5.1", "c.4.1"]);
     node.wait_stream_executed("b", "");
     assert!(in_b.ping().is_err() && in_a.ping().is_ok());

@@ -177,9 +177,10 @@ fn slow_mistaken_name_uuid_and_address_are_reported() {
     let [first, second, _] = &cluster.nodes[..] else {
         unreachable!()
     };
-    assert!(!run(first, "streams add a").contains("was deleted"));
+    run(first, "streams add a");
     run(first, "streams remove a --yes");
-    assert!(run(first, "streams add a").contains("was deleted"));
+    refused(first, "streams add a", "was deleted");
+    run(first, "streams add a --allow-old-replicas");
 
     let address = first.text("/members/1/address").expect("a member");
     run(

@@ -313,6 +313,7 @@ pub(crate) fn settings(user: &str) -> Settings {
         compression: Default::default(),
         ssl_mode: SslMode::Disabled,
         public_key: PublicKey::None,
+        looks_for_standby: false,
         rsa_encrypt: |_, _| unreachable!("the password is empty"),
     }
 }

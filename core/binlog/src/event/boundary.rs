@@ -56,7 +56,7 @@ pub enum BoundaryError {
     #[error("malformed event of type {0}: {1}")]
     Malformed(u8, EventError),
     /// A file that MariaDB has encrypted.
-    #[error("encrypt_binlog is not supported. Start after such files")]
+    #[error("the file was written with encrypt_binlog, so only its server can read it")]
     Encrypted,
 }
 

@@ -104,6 +104,14 @@ pub fn gtid_list_body(executed: &GtidSet) -> Vec<u8> {
     body
 }
 
+/// Lengthens a GTID_LIST with zeros after its last GTID, where readers ignore them.
+pub fn pad_gtid_list(head: Header, event: &[u8], checksum: Checksum, bytes: usize) -> Vec<u8> {
+    let end = event.len().saturating_sub(checksum.trailer_len());
+    let mut body = event.get(HEADER_LEN..end).unwrap_or_default().to_vec();
+    body.resize(body.len() + bytes, 0);
+    make(head, &body, checksum == Checksum::Crc32)
+}
+
 /// Builds the artificial GTID_LIST that tells a replica its position after skipped transactions.
 pub fn make_gtid_list(
     server_id: u32,

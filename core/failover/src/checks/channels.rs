@@ -71,11 +71,6 @@ impl Checker<'_> {
     pub(super) fn catch_up(&mut self) {
         let (topology, seen) = (self.topology, self.seen);
         let channel = topology.own_channel(self.server, seen);
-        if channel.is_some_and(|one| one.verifies_source && topology.is_direct(one)) {
-            let text = "Its channel verifies the source's certificate. If it has to catch up from \
-                kingbus, that verification is turned off.";
-            self.checks.warn(CheckCode::Tls, text.to_owned());
-        }
         let Some(obstacle) = obstacle_to_connect(topology, seen, channel) else {
             return;
         };
@@ -106,6 +101,11 @@ pub(crate) fn obstacle_to_connect(
     let view = topology.view;
     if channel.is_some_and(|channel| topology.keeps_account(channel)) {
         None
+    } else if channel.is_some_and(|channel| topology.verifies_other_server(channel)) {
+        Some(
+            "its channel verifies another server's certificate, and kingbus does not turn that off. Run \
+             `kingbus replicas attach` with --replication-ca.",
+        )
     } else if view.logins.is_private {
         Some(
             "replicas.all_streams is false, so replicas.user cannot log in to this stream. Make the server \

@@ -84,10 +84,11 @@ impl Planner<'_> {
         actions
     }
 
-    /// `CHANGE REPLICATION SOURCE` keeps the options that it does not name.
+    /// `CHANGE REPLICATION SOURCE` keeps the options that it does not name. A CA is never removed.
     fn clear_tls(&self, channel: &Channel) -> Option<Action> {
         let has_files = channel.verifies_source || channel.has_certificate;
-        (has_files && !self.topology().is_from_store(channel)).then(|| Action::ClearTls {
+        let is_for_other_server = has_files && !self.topology().is_from_store(channel);
+        (is_for_other_server && channel.ca.is_none()).then(|| Action::ClearTls {
             channel: channel.name.clone(),
             keeps_certificate: self.view.logins.requires_certificate,
         })

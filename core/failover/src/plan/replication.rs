@@ -44,6 +44,10 @@ impl Planner<'_> {
             .max(changed_at.unwrap_or_default());
         let operation = self.view.intents.operation.as_ref();
         let is_gone = operation.is_some_and(|one| one.cause != Cause::Switchover);
+        // Its source is alive, and this node would probably fail its verification.
+        if !is_gone && self.topology().verifies_other_server(channel) {
+            return false;
+        }
         let is_failing =
             channel.receiver && !channel.is_connected && channel.receiver_error.is_some();
         // A receiver that was just pointed at this node gets time to connect.

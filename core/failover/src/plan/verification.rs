@@ -1,4 +1,4 @@
-//! Keeps a server verifying the nodes, although a promotion removes the channel that has those options.
+//! Keeps a server verifying its source, although a promotion removes the channel that has those options.
 
 use kingbus_log::state::failover_state::Server;
 use kingbus_log::state::safeguards::SafeguardChange;
@@ -7,7 +7,8 @@ use kingbus_mysql::{Action, Channel, Threads};
 use super::Planner;
 
 impl Planner<'_> {
-    /// Notes how each server that replicates from kingbus verifies it.
+    /// Notes how each server verifies kingbus. The CA for another server stands in until that is known, so
+    /// that an attachment fails rather than does without verification.
     pub(super) fn record_channel_cas(&mut self) {
         let topology = self.topology();
         let mut observed = Vec::new();
@@ -15,7 +16,12 @@ impl Planner<'_> {
             let channel = watch
                 .current()
                 .and_then(|seen| topology.own_channel(server, seen));
-            if let Some(channel) = channel.filter(|one| topology.is_from_store(one)) {
+            let is_known = watch.channel_ca.is_some()
+                || self.view.safeguards().channel_cas.contains_key(server);
+            let is_relevant = |one: &&Channel| {
+                topology.is_from_store(one) || !is_known && topology.verifies_other_server(one)
+            };
+            if let Some(channel) = channel.filter(is_relevant) {
                 observed.push((server.clone(), channel.ca.clone()));
             }
         }

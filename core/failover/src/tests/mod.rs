@@ -6,6 +6,7 @@ mod integrity;
 mod lag;
 mod loss;
 mod operation;
+mod protection;
 mod recovery;
 mod reports;
 
@@ -65,6 +66,7 @@ impl NodeState {
             source_ids: None,
             hooks: Default::default(),
             logins: Default::default(),
+            encryption_refusal: Some("the disk is not encrypted"),
         }
     }
 }

@@ -56,6 +56,22 @@ pub struct SourceDefinition {
     pub encryption: Encryption,
 }
 
+impl SourceDefinition {
+    /// Whether `semi_sync` is on only by default. The first connection then turns it off if the source has a
+    /// semi-sync standby, and confirms it otherwise.
+    ///
+    /// It has to be stored before an upgrade is finalized, and version 6 has no field for it.
+    pub fn defers_to_standby(&self) -> bool {
+        self.compression.algorithms.flag()
+    }
+
+    pub fn set_defers_to_standby(&mut self, defers: bool) {
+        self.compression
+            .algorithms
+            .set_flag(defers && self.semi_sync);
+    }
+}
+
 /// The source's properties that are presented to replicas. Stored on every node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {

@@ -122,6 +122,7 @@ fn view<'a>(node: &'a NodeState, ingest: &Ingest) -> View<'a> {
         source_ids: ingest.source_ids(),
         hooks: node.config.options.hooks,
         logins: node.config.options.logins,
+        encryption_refusal: (node.config.options.protection).encryption_refusal(&node.applied),
     }
 }
 

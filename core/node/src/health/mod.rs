@@ -64,6 +64,8 @@ pub(crate) struct Health {
     timings: PeerTimings,
     settings: settings::SettingsCheck,
     pub(crate) roster: ReplicaRoster,
+    /// A gap in the archive from before the cluster version could store one.
+    pub(crate) archive_gap: Option<String>,
     /// The latest report of a leader's schema tracker.
     pub(crate) schema: Option<Box<SchemaReport>>,
     pub(crate) cdc: cdc::CdcHealth,
@@ -146,6 +148,7 @@ impl Health {
             clients: Vec::new(),
             is_complete: true,
             has_leader,
+            is_mariadb: node.applied.catalog.flavor().is_mariadb(),
             source_uuid: identity.map(|source| source.server_uuid.to_string()),
             current_file: node
                 .applied
@@ -160,11 +163,10 @@ impl Health {
                 .extend(clients.iter().map(|client| (id.0, client)));
         }
         self.roster.update(&census);
-        let is_mariadb = node.applied.catalog.flavor().is_mariadb();
         let servers = census
             .clients
             .iter()
-            .filter(|(_, one)| one.uuid.is_some() || is_mariadb);
+            .filter(|(_, one)| one.uuid.is_some() || census.is_mariadb);
         let replica = |(_, one): &(u64, &ReplicaReport)| Replica {
             server_id: one.server_id,
             uuid: one.uuid.as_ref().and_then(|uuid| uuid.parse().ok()),

@@ -3,13 +3,14 @@
 //!
 //! Every node maintains a roster from the health reports. The leader's is authoritative: it raises
 //! the alert, and sends its disconnected replicas to the other nodes, so that they survive a change
-//! of leader and a rolling restart. Nothing is stored on disk.
+//! of leader. Each node also saves its roster, in case all of them restart.
 
 use std::collections::BTreeMap;
 
 use kingbus_api::report::ReplicaReport;
 use kingbus_api::status::DisconnectedReplica;
 use kingbus_base::types::Index;
+use kingbus_binlog::gtid::Uuid;
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of replicas in the roster.
@@ -47,15 +48,25 @@ pub(crate) struct RosterEntry {
     /// Each node has this from the health reports.
     #[serde(skip)]
     name: Option<String>,
-    /// The start of the newest binlog file that this node has seen it read, or zero.
+    /// The name and the start of the newest binlog file that this node has seen it read.
     #[serde(skip)]
-    needs: Index,
+    needs: Option<(String, Index)>,
     node: u64,
     connected_s: u64,
     /// Zero while it is connected.
     disconnected_s: u64,
     /// The part of `disconnected_s` during which the cluster had a leader.
     overdue_s: u64,
+}
+
+/// What a node keeps of a [`RosterEntry`] across a restart.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SavedReplica {
+    server_id: u32,
+    uuid: String,
+    client: String,
+    needs: Option<(String, Index)>,
+    node: u64,
 }
 
 /// What a node knows about the cluster's clients at one health check.
@@ -65,6 +76,7 @@ pub(crate) struct Census<'a> {
     /// False if a report was truncated, so that a replica may be connected but not listed.
     pub(crate) is_complete: bool,
     pub(crate) has_leader: bool,
+    pub(crate) is_mariadb: bool,
     /// The source's server UUID. A replica that was promoted is not expected back.
     pub(crate) source_uuid: Option<String>,
     /// The name and the first entry of the binlog file that is being written.
@@ -76,17 +88,22 @@ impl ReplicaRoster {
     pub(crate) fn update(&mut self, census: &Census<'_>) {
         let mut before = std::mem::take(&mut self.entries);
         for (node, client) in &census.clients {
-            // mysqlbinlog and most CDC clients have no server UUID.
-            let Some(uuid) = client.uuid.clone().filter(|_| client.server_id != 0) else {
+            // mysqlbinlog and most CDC clients have no server UUID, but neither has a MariaDB replica.
+            let server_id = client.server_id;
+            let uuid = if census.is_mariadb {
+                Some(Uuid::of_mariadb_server(server_id).to_string())
+            } else {
+                client.uuid.clone()
+            };
+            let Some(uuid) = uuid.filter(|_| server_id != 0) else {
                 continue;
             };
-            let server_id = client.server_id;
             if self.entries.len() < ROSTER_MAX && !self.entries.contains_key(&server_id) {
                 let known = before.remove(&server_id);
                 let sent = client.sent.as_ref().map(|sent| sent.file.as_str());
                 let needs = match census.current_file {
-                    Some((name, first)) if sent == Some(name) => first,
-                    Some(_) | None => known.as_ref().map_or(Index(0), |known| known.needs),
+                    Some((name, first)) if sent == Some(name) => Some((name.to_owned(), first)),
+                    Some(_) | None => known.as_ref().and_then(|known| known.needs.clone()),
                 };
                 let entry = RosterEntry {
                     server_id,
@@ -126,11 +143,41 @@ impl ReplicaRoster {
         for entry in &mut announced {
             let known = self.entries.get(&entry.server_id);
             entry.name = known.and_then(|known| known.name.clone());
-            entry.needs = known.map_or(Index(0), |known| known.needs);
+            entry.needs = known.and_then(|known| known.needs.clone());
         }
         self.entries
             .retain(|_, entry| entry.disconnected_s <= LEADER_DELAY_S);
         announced.into_iter().for_each(|entry| self.insert(entry));
+    }
+
+    pub(crate) fn saved(&self) -> Vec<SavedReplica> {
+        let entries = self.entries.values();
+        let established = entries.filter(|entry| entry.connected_s >= ESTABLISHED_AFTER_S);
+        let saved = established.map(|entry| SavedReplica {
+            server_id: entry.server_id,
+            uuid: entry.uuid.clone(),
+            client: entry.client.clone(),
+            needs: entry.needs.clone(),
+            node: entry.node,
+        });
+        saved.collect()
+    }
+
+    /// Adds the replicas from before a restart. They count as disconnected until they are seen.
+    pub(crate) fn restore(&mut self, saved: Vec<SavedReplica>) {
+        for replica in saved {
+            self.insert(RosterEntry {
+                server_id: replica.server_id,
+                uuid: replica.uuid,
+                client: replica.client,
+                name: None,
+                needs: replica.needs,
+                node: replica.node,
+                connected_s: ESTABLISHED_AFTER_S,
+                disconnected_s: 1,
+                overdue_s: 0,
+            });
+        }
     }
 
     /// Removes a disconnected replica. Returns false if there is none with this server ID.
@@ -147,6 +194,7 @@ impl ReplicaRoster {
             name: entry.name.clone(),
             node: entry.node,
             disconnected_s: entry.disconnected_s,
+            pinned_file: entry.needs.as_ref().map(|(name, _)| name.clone()),
         });
         status.collect()
     }
@@ -159,7 +207,7 @@ impl ReplicaRoster {
                  replicas forget {}`",
                 entry.client, entry.server_id
             );
-            (entry.needs, text)
+            (entry.needs.as_ref().map_or(Index(0), |(_, first)| *first), text)
         })
     }
 
@@ -226,6 +274,7 @@ mod tests {
             clients: clients.iter().map(|client| (1, client)).collect(),
             is_complete: true,
             has_leader: true,
+            is_mariadb: false,
             source_uuid: None,
             current_file: None,
         }
@@ -276,8 +325,32 @@ mod tests {
         pass(&mut roster, 1, &census(&[]));
         roster.adopt(roster.announcement().expect("news"));
         assert_eq!(pins(&roster), [Index(20)]);
-        roster.forget(1);
-        assert_eq!(pins(&roster), []);
+        assert_eq!(roster.disconnected()[0].pinned_file.as_deref(), Some("b.2"));
+
+        let mut restarted = ReplicaRoster::default();
+        restarted.restore(roster.saved());
+        pass(&mut restarted, 1, &census(&[]));
+        assert_eq!(pins(&restarted), [Index(20)]);
+        restarted.forget(1);
+        assert_eq!((pins(&restarted), restarted.saved()), (vec![], vec![]));
+    }
+
+    #[test]
+    fn mariadb_replica_pins_binlog_unless_it_was_promoted() {
+        let replicas = [1, 2].map(|server_id| ReplicaReport {
+            uuid: None,
+            ..replica(server_id)
+        });
+        let of_mariadb = |clients| Census {
+            is_mariadb: true,
+            source_uuid: Some(Uuid::of_mariadb_server(2).to_string()),
+            ..census(clients)
+        };
+        let mut roster = ReplicaRoster::default();
+        pass(&mut roster, ESTABLISHED_AFTER_S + 1, &of_mariadb(&replicas));
+        pass(&mut roster, 1, &of_mariadb(&[]));
+        assert_eq!(roster.pins().count(), 1);
+        assert_eq!(roster.disconnected()[0].server_id, 1);
     }
 
     #[test]

@@ -24,6 +24,9 @@ use crate::state::NodeState;
 /// An older request for confirmation says too little about the present.
 const CONFIRMATION_AGE_MS_MAX: u64 = 3_000;
 
+pub(super) const CANNOT_PROPOSE: &str =
+    "ingest is paused, because leadership is being transferred or the Raft log is full";
+
 impl Ingest {
     /// Handles a quorum's confirmation that this node was the leader at the time of the request.
     pub(crate) fn leadership_confirmed(&mut self, node: &NodeState, asked: Tick) {
@@ -253,6 +256,10 @@ impl IngestHandler<'_> {
         }
         self.ingest.answered_at = Some(self.node.now);
         self.ingest.is_source_incomplete = false;
+        let source = self.node.applied.catalog.source.as_ref();
+        if let Some(source) = source.filter(|source| source.defers_to_standby()) {
+            return self.decide_semi_sync(source.clone(), &facts);
+        }
         let begin = self.initial_purged(&facts);
         let skipped = self.skipped_gtids(&facts);
         self.ingest.source_executed = facts.executed.position();
@@ -278,9 +285,7 @@ impl IngestHandler<'_> {
             }
             // Without the command, the dump would start at the wrong position or not at all.
             if !self.consensus.propose_command(self.node, &command) {
-                let text = "ingest is paused, because leadership is being transferred or the Raft log is \
-                            full";
-                return self.source_failed(text.into());
+                return self.source_failed(CANNOT_PROPOSE.into());
             }
         }
         self.ingest.state = State::UpdatingCatalog { identity };
@@ -385,6 +390,7 @@ impl IngestHandler<'_> {
             Command::SetSource { .. } => {
                 (self.ingest.watch, self.ingest.unlinked_file) = Default::default();
                 self.ingest.endpoint = Default::default();
+                self.ingest.standby_since = None;
                 self.ingest.attempts.forget_failures();
                 self.ingest.error = None;
                 self.ingest.refusal = None;
@@ -398,6 +404,9 @@ impl IngestHandler<'_> {
                 self.disconnect(State::None);
             }
             Command::UpdateSource { update, .. } if update.definition.is_none() => {}
+            // The connection that has waited for this decision is already set up to acknowledge.
+            Command::UpdateSource { by: 0, update, .. }
+                if update.definition.iter().any(|source| source.semi_sync) => {}
             Command::StandDown(None) => {}
             Command::Follow { .. } | Command::StandDown(_) | Command::UpdateSource { .. } => {
                 self.ingest.error = None;

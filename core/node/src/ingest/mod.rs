@@ -13,6 +13,7 @@ mod source_lag;
 mod source_reachability;
 mod source_validation;
 mod spares;
+mod standby;
 mod status;
 
 use std::collections::VecDeque;
@@ -113,6 +114,8 @@ pub(crate) struct Ingest {
     answered_at: Option<Tick>,
     /// Whether the most recent source supported semi-sync.
     was_semi_sync: Option<bool>,
+    /// When a source that is to be checked for a semi-sync standby was first seen to have one.
+    standby_since: Option<Tick>,
     /// Why the current connection has no lease on the source.
     lease_error: Option<String>,
     reachability: SourceReachability,

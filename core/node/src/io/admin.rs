@@ -27,6 +27,7 @@ use kingbus_protocol::accounts::AccountChange;
 use kingbus_source::trust::CaReport;
 use serde::{Deserialize, Serialize};
 
+use crate::LocalState;
 use crate::config::NodeOptions;
 
 /// An admin request. Its `token` is echoed in the response.
@@ -106,6 +107,8 @@ pub enum AdminInput {
     },
     /// What the logins of this process have shown about the servers' certificates. There is no response.
     CaReport(CaReport),
+    /// What the node had saved before its restart. There is no response.
+    Restore(LocalState),
     /// Record the result of comparing a candidate with the source.
     RecordComparison {
         token: u64,

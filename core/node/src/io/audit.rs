@@ -146,6 +146,7 @@ impl Action {
             | AdminInput::ArchiveCorruption(_)
             | AdminInput::BackupAlerts(_)
             | AdminInput::CaReport(_)
+            | AdminInput::Restore(_)
             | AdminInput::Panics(_)
             | AdminInput::SchemaReport(_)
             | AdminInput::CdcReport(_)

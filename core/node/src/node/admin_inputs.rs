@@ -148,6 +148,10 @@ impl Node {
             AdminInput::AcceptCa { token, server, key } => {
                 self.request_handler().accept_ca(token, server, key)
             }
+            AdminInput::Restore(saved) => {
+                self.health.roster.restore(saved.replicas);
+                self.health.archive_gap = self.health.archive_gap.take().or(saved.archive_gap);
+            }
             AdminInput::CaReport(report) => {
                 self.health.certificate_problems = report.problems;
                 self.request_handler().record_cas(report.unrecorded);

@@ -12,6 +12,7 @@ use kingbus_log::state::meta::Change;
 use super::Node;
 use crate::consensus::Confirmation;
 use crate::io::{DiskEffect, Effect, Event};
+use crate::retention::archive_gap;
 
 impl Node {
     /// Processes Raft's ready states for as long as the disk can accept them.
@@ -101,6 +102,7 @@ impl Node {
                     | Command::ChangeFailover { by: 1.., .. }
             ),
         };
+        archive_gap::command_applied(&self.state, &mut self.health, command);
         if is_configured {
             self.out.push_back(Effect::Event(Event::ServerConfigured));
         }

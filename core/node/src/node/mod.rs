@@ -24,6 +24,7 @@ use crate::health::Health;
 use crate::ingest::Ingest;
 use crate::io::{Effect, Input, PeerInput, ReplicaInput, SourceInput};
 use crate::leader_transfer::LeaderTransfer;
+use crate::local_state::LocalState;
 use crate::maintenance::Maintenance;
 use crate::members::Membership;
 use crate::peers::Peers;
@@ -151,6 +152,13 @@ impl Node {
     /// Returns what the host of many streams needs to know. It is much cheaper than the full status.
     pub fn copy_status(&self) -> CopyStatus {
         self.reporter().copy_status()
+    }
+
+    pub fn local_state(&self) -> LocalState {
+        LocalState {
+            replicas: self.health.roster.saved(),
+            archive_gap: self.health.archive_gap.clone(),
+        }
     }
 
     /// Returns a hash of the node's state, which is identical for identical inputs. A recording

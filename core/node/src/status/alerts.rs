@@ -144,7 +144,7 @@ impl Reporter<'_> {
             if let Some(text) = self.health.archive_error() {
                 add(Kind::NotArchived, text.to_owned());
             }
-            if let Some(text) = archive_gap::alert_text(self.node) {
+            if let Some(text) = archive_gap::alert_text(self.node, self.health) {
                 add(Kind::ArchiveGap, text);
             }
             for (kind, text) in &self.health.backup_alerts {

@@ -62,16 +62,25 @@ fn only_an_operator_replaces_a_recorded_ca() {
 }
 
 #[test]
-fn former_source_verifies_the_nodes_as_it_did_before_its_promotion() {
+fn former_source_verifies_its_source_as_it_did_before_its_promotion() {
     let ca = ChannelCa {
         file: "/etc/mysql/kingbus-ca.pem".to_owned(),
         directory: String::new(),
         verifies_name: true,
     };
-    for version in [Version::MINIMUM, Version::LAST] {
+    let versions = [Version::MINIMUM, Version::LAST];
+    for (version, is_direct) in versions
+        .into_iter()
+        .flat_map(|one| [(one, false), (one, true)])
+    {
         let mut topology = Topology::without_candidate(version);
+        let source_uuid = topology.server(DB1).seen.uuid;
         let channels = topology.server(DB2).seen.channels.as_mut();
-        channels.expect("it has one")[0].ca = Some(ca.clone());
+        let channel = &mut channels.expect("it has one")[0];
+        channel.ca = Some(ca.clone());
+        if is_direct {
+            channel.source_uuid = Some(source_uuid);
+        }
         topology.add_candidate();
         topology.wait(1_000);
         for to in [DB2, DB1] {

@@ -45,6 +45,11 @@ pub(super) fn plan(
     }
     if !ignores_readers {
         topology.check_readers(world)?;
+    } else if let Some(unnamed) = topology.unnamed_replicas(world)? {
+        let text = "A MySQL replica that is not named keeps its gtid_mode, and stops replicating at the \
+                    switch until you set it to ON.";
+        plan.notes.push(text.to_owned());
+        plan.omission = Some(format!("{text} {unnamed}"));
     }
     let source = &members[0].server;
     let set_where = |plan: &mut Plan, name: &str, value: &str, is_due: &dyn Fn(&Member) -> bool| {

@@ -83,10 +83,18 @@ pub(super) fn resolve_retention(edit: &Edit<'_>) -> Result<Resolved, InvalidValu
         grace_size: get("grace_size")?,
         grace_age: get("grace_age")?,
     };
+    let configured = edit.state.configured_limits;
+    let old = edit.state.catalog.limits.unwrap_or(configured);
+    // An omitted key takes its configured value, unless the stream is unlimited in that respect.
+    let defaults = Limits {
+        bytes: old.bytes.and(configured.bytes),
+        seconds: old.seconds.and(configured.seconds),
+        free_bytes: old.free_bytes.and(configured.free_bytes),
+        ..configured
+    };
     let limits = change
-        .apply(Limits::default(), None)
+        .apply(defaults, None)
         .map_err(|(key, error)| InvalidValue::of(key, error))?;
-    let old = edit.state.catalog.limits.unwrap_or_default();
     let is_lower =
         |new: Option<u64>, old: Option<u64>| new.unwrap_or(u64::MAX) < old.unwrap_or(u64::MAX);
     let may_purge = is_lower(limits.bytes, old.bytes)

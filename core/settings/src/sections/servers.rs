@@ -75,6 +75,10 @@ pub(super) fn resolve(edit: &Edit<'_>) -> Result<Resolved, InvalidValue> {
         || listed.is_some_and(|one| one.named_by.is_some());
     let blocks_commits = source.is_some_and(|source| source.semi_sync) && !new.semi_sync;
 
+    let mut as_source = new.clone();
+    let is_undecided = source.is_none_or(SourceDefinition::defers_to_standby);
+    as_source.set_defers_to_standby(is_undecided && !edit.given.contains_key("semi_sync"));
+
     let mut steps = Vec::new();
     if edit.is_first_source {
         if server.is_service() {
@@ -83,12 +87,9 @@ pub(super) fn resolve(edit: &Edit<'_>) -> Result<Resolved, InvalidValue> {
             ));
         }
         keys.insert(ROLE.to_owned(), SOURCE.into());
-        steps.push(Step::SetSource {
-            source: new.clone(),
-            acknowledges_unasked: new.semi_sync && !edit.given.contains_key("semi_sync"),
-        });
-    } else if source.is_some_and(|source| *source != new) {
-        steps.push(Step::UpdateSource(new.clone()));
+        steps.push(Step::SetSource(as_source));
+    } else if source.is_some_and(|source| *source != as_source) {
+        steps.push(Step::UpdateSource(as_source));
     }
     if source.is_none() && !edit.is_first_source && old != Some(&new) {
         steps.push(Step::SetCandidate(candidate));
@@ -164,7 +165,8 @@ fn connection(
         user: Some(edit.require("user")?),
         password: Some(password(edit, old.map(|old| &old.password))?),
         start: old.map(|old| old.start.clone()),
-        semi_sync: edit.get("semi_sync")?,
+        // Pruning the key does not ask for acknowledgements.
+        semi_sync: edit.get("semi_sync")?.or(old.map(|old| old.semi_sync)),
         compression_algorithms: edit.get("compression_algorithms")?,
         zstd_compression_level: edit.get("zstd_compression_level")?,
         ssl_mode,

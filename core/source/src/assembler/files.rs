@@ -3,7 +3,7 @@
 
 use kingbus_base::injected::{Bug, injected};
 use kingbus_binlog::event::{
-    Checksum, FileFingerprint, Header, Rotate, kind, parse_previous_gtids, rotate_to,
+    Checksum, FileFingerprint, Header, Rotate, crc, kind, mariadb, parse_previous_gtids, rotate_to,
 };
 use kingbus_binlog::gtid::GtidSet;
 
@@ -14,6 +14,9 @@ use super::Assembler;
 
 /// Position of the first event in a binlog file.
 pub(super) const FIRST_POSITION: u64 = 4;
+
+/// The length of that event of MariaDB, with a checksum.
+const START_ENCRYPTION_BYTES: usize = 40;
 
 /// The status of the current file's FORMAT_DESCRIPTION and PREVIOUS_GTIDS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,6 +74,22 @@ impl Assembler {
         self.event(gtids)?;
         self.position = self.position.max(start);
         Ok(())
+    }
+
+    /// With `encrypt_binlog`, START_ENCRYPTION precedes GTID_LIST. A stored header has only two events, so
+    /// GTID_LIST is padded to take its place, and all later events keep their positions.
+    pub(super) fn gtid_list(&mut self, head: &Header, event: &[u8]) -> Result<(), Failure> {
+        let header_len = FIRST_POSITION as usize + self.head.format.len() + event.len();
+        let gap = (head.next_position as usize).saturating_sub(header_len);
+        if !(1..=START_ENCRYPTION_BYTES).contains(&gap) {
+            return self.of_file(head, event);
+        }
+        let checksum = self.checksum()?;
+        if checksum == Checksum::Crc32 && !crc::matches(event) {
+            return Err(self.corrupt(head, self.position));
+        }
+        let padded = mariadb::pad_gtid_list(*head, event, checksum, gap);
+        self.of_file(&Header::parse(&padded).expect("it has a header"), &padded)
     }
 
     /// Continues the stored file if `file` is the source's name for it, or starts a new one after

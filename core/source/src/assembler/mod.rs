@@ -161,6 +161,8 @@ impl Assembler {
                 self.position = at_or_after(self.position, head.next_position);
                 Ok(())
             }
+            kind::START_ENCRYPTION => Ok(()),
+            kind::GTID_LIST => self.gtid_list(&head, event),
             _ => self.of_file(&head, event),
         }
     }

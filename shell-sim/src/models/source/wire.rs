@@ -226,6 +226,7 @@ fn settings(method: Option<Method>) -> Settings {
         compression: CompressionSettings::of_settings(algorithm, Some(1)).expect("MySQL has these"),
         ssl_mode: SslMode::Preferred,
         public_key: PublicKey::None,
+        looks_for_standby: false,
         rsa_encrypt: |_, _| unreachable!("the simulated source never asks for RSA"),
     }
 }

@@ -40,6 +40,7 @@ impl Requests {
             | AdminInput::ArchiveCorruption(_)
             | AdminInput::BackupAlerts(_)
             | AdminInput::CaReport(_)
+            | AdminInput::Restore(_)
             | AdminInput::Panics(_)
             | AdminInput::SchemaReport(_)
             | AdminInput::CdcReport(_)

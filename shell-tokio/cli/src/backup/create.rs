@@ -101,7 +101,7 @@ impl CreateArgs {
         let bucket = self.archive.open(&self.node, &client)?;
         check_archive(&client, &bucket)?;
         let connections = match self.host {
-            Some(_) => self.login.connections()?,
+            Some(_) => self.login.connections(&client)?,
             None => Connections::new(Default::default())?,
         };
         let mut attempt = Attempt {

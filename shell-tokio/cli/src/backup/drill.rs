@@ -79,9 +79,10 @@ impl DrillArgs {
         let comparison = self
             .limits
             .comparison(self.tables.clone().unwrap_or_default())?;
+        let client = self.node.client()?;
         let access = Access {
-            client: self.node.client()?,
-            connections: self.login.connections()?,
+            connections: self.login.connections(&client)?,
+            client,
             address: server_at(&self.host, self.port)?,
         };
         let source = self.source_connections(&access.connections)?;

@@ -53,6 +53,9 @@ pub(crate) enum StreamCommand {
         place: PlaceArgs,
         #[command(flatten)]
         settings: SettingsArgs,
+        /// Reuse a deleted stream's name, although its replicas would apply the new stream's transactions
+        #[arg(long)]
+        allow_old_replicas: bool,
         #[command(flatten, next_help_heading = "Source")]
         source: Box<SourceArgs>,
     },
@@ -148,11 +151,11 @@ impl StreamCommand {
                 stream,
                 place,
                 settings,
+                allow_old_replicas,
                 source,
             } => {
                 let client = stream.cluster.client()?;
-                stream_preview::warn_about_name(&client, &stream.name);
-                stream.create(&place, &settings, &source)?;
+                stream.create(&place, &settings, &source, allow_old_replicas)?;
                 stream_preview::warn_about_quota(&client, &stream.name);
                 Ok(())
             }
@@ -219,6 +222,7 @@ impl Target {
         place: &PlaceArgs,
         settings: &SettingsArgs,
         source: &SourceArgs,
+        allow_old_replicas: bool,
     ) -> Result<()> {
         let (name, client, source) = (&self.name, self.cluster.client()?, source.optional_body()?);
         let body = NewStream {
@@ -228,6 +232,7 @@ impl Target {
             copies: place.copies,
             port: settings.listen_port,
             quota_bytes: settings.quota,
+            allow_old_replicas,
         };
         client.call(&endpoints::CREATE_STREAM.body(&body))?;
         let mut poll = Poll::start();

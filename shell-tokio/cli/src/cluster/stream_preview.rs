@@ -1,12 +1,9 @@
-//! Warns about changes to a stream that can lose or mix data, or stall its ingest.
+//! Warns about changes to a stream that can lose data, or stall its ingest.
 
 use anyhow::{Context as _, Result};
-use kingbus_admin_api::cluster::EventsQuery;
 use kingbus_admin_api::endpoints;
 use kingbus_admin_api::streams::StreamMove;
-use kingbus_api::streams::{DEFAULT, with_stream_option};
-use kingbus_api::timeline::{EVENTS_MAX, EventKind};
-use kingbus_node::io::is_stream_deletion;
+use kingbus_api::streams::with_stream_option;
 use kingbus_platform::config::units;
 
 use super::leader::TRANSFER_STALL;
@@ -14,29 +11,6 @@ use crate::client::Client;
 use crate::status::streams::joined;
 use crate::terminal::confirm::ConfirmArgs;
 use crate::terminal::warning::{Warning, warn};
-
-/// Warns if the timeline has a deleted stream with this name.
-pub(super) fn warn_about_name(client: &Client, name: &str) {
-    let request = endpoints::EVENTS.query(&EventsQuery {
-        since: None,
-        kind: Some(EventKind::Operator.to_string()),
-        limit: Some(EVENTS_MAX),
-    });
-    let default = client.clone().in_stream(Some(DEFAULT.to_owned()));
-    // If the node cannot respond, the creation reports why.
-    let events = default
-        .call_once(&request)
-        .and_then(|json| json.parse())
-        .unwrap_or_default();
-    if let Some(event) = events.iter().rfind(|event| is_stream_deletion(event, name)) {
-        warn(Warning::Advice(format!(
-            "a stream named '{name}' was deleted on {:.10}. Replicas that still log in as \
-             USER@{name} will apply the new stream's transactions. If its source is unrelated, stop \
-             them now",
-            event.time
-        )));
-    }
-}
 
 /// Returns whether to go ahead with a move. Only one that gives up all redundancy needs confirmation.
 pub(super) fn confirm_move(

@@ -73,7 +73,9 @@ impl CompareArgs {
             let comparison = self
                 .limits
                 .comparison(self.tables.clone().unwrap_or_default())?;
-            anyhow::Ok((comparison, self.node.client()?, self.login.connections()?))
+            let client = self.node.client()?;
+            let connections = self.login.connections(&client)?;
+            anyhow::Ok((comparison, client, connections))
         };
         let (comparison, client, connections) =
             start().map_err(|error| not_checked(&self.server, &error))?;

@@ -5,13 +5,18 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
 use clap::Args;
+use kingbus_admin_api::endpoints;
+use kingbus_api::refusal::ErrorCode;
 use kingbus_api::streams::{DEFAULT, login_name};
+use kingbus_base::types::StreamId;
 use kingbus_platform::config::new_source::NewSource;
 use kingbus_platform::secret::Secret;
 use kingbus_provision::Login;
+use kingbus_sql_client::known_servers;
 
 use super::connections::Connections;
 use crate::client::node_args::NodeArgs;
+use crate::client::{Client, ClientError};
 use crate::option_files::find_password;
 use crate::servers::tls_args::TlsArgs;
 
@@ -29,12 +34,30 @@ pub(crate) struct LoginArgs {
 }
 
 impl LoginArgs {
-    pub(crate) fn connections(&self) -> Result<Connections> {
-        self.connections_with(None)
+    /// The connections accept only the CAs that the node has recorded, for the servers that it knows.
+    pub(crate) fn connections(&self, node: &Client) -> Result<Connections> {
+        self.connections_with(node, None)
     }
 
     /// A command's own password variable takes precedence over the common one.
-    pub(crate) fn connections_with(&self, variable: Option<&str>) -> Result<Connections> {
+    pub(crate) fn connections_with(
+        &self,
+        node: &Client,
+        variable: Option<&str>,
+    ) -> Result<Connections> {
+        import_recorded_cas(node)?;
+        self.account(variable)
+    }
+
+    /// For a command that usually runs before there is a node.
+    pub(crate) fn connections_if_any(&self, node: Option<Client>) -> Result<Connections> {
+        match node.as_ref().map(import_recorded_cas) {
+            None | Some(Ok(()) | Err(ClientError::Unreachable { .. })) => self.account(None),
+            Some(Err(error)) => Err(error.into()),
+        }
+    }
+
+    fn account(&self, variable: Option<&str>) -> Result<Connections> {
         let variables = Vec::from_iter(variable.into_iter().chain(["KINGBUS_MYSQL_PASSWORD"]));
         let account = format!("{} on the MySQL servers", self.user);
         let file = (self.password_file.as_ref(), "--password-file");
@@ -45,6 +68,19 @@ impl LoginArgs {
             ..self.tls.settings()?
         })
     }
+}
+
+fn import_recorded_cas(node: &Client) -> Result<(), ClientError> {
+    match node
+        .call_once(&endpoints::RECORDED_CAS)
+        .and_then(|json| json.parse())
+    {
+        Ok(recorded) => known_servers::lock().import(StreamId::DEFAULT, recorded.servers),
+        // Release 1.2 records none.
+        Err(error) if error.code() == ErrorCode::NotFound => {}
+        Err(error) => return Err(error),
+    }
+    Ok(())
 }
 
 /// Returns the login with which a server replicates from the stream's nodes.

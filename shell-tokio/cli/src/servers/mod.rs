@@ -27,6 +27,7 @@ use crate::terminal::confirm::ConfirmArgs;
 use crate::terminal::interrupt::say_on_interrupt;
 use crate::terminal::output::{detail, in_own_stream};
 use crate::terminal::progress;
+use crate::terminal::warning::{Warning, warn};
 
 const MYSQL_PORT: u16 = 3306;
 
@@ -68,6 +69,10 @@ fn run(procedure: &Procedure, world: &mut ProvisionWorld, confirm: &ConfirmArgs)
         let result = procedure.execute(world, &plan);
         progress::show("");
         result.context("Stopped")?;
+        plan.omission
+            .map(Warning::Incomplete)
+            .into_iter()
+            .for_each(warn);
     }
     Ok(is_agreed)
 }

@@ -14,7 +14,7 @@ use super::login_args::LoginArgs;
 use super::provision_world::ProvisionWorld;
 use super::{MYSQL_PORT, run, server};
 use crate::client::local_node;
-use crate::client::node_args::NodeArgs;
+use crate::client::node_args::{ClusterArgs, NodeArgs};
 use crate::client::note;
 use crate::option_files::find_password;
 use crate::status;
@@ -50,7 +50,7 @@ pub(crate) struct PrepareArgs {
     /// How long to watch for statements that GTIDs do not allow, before they are rejected
     #[arg(long, value_name = "DURATION", default_value = "1min")]
     watch: String,
-    /// Switch to GTIDs although some binlog readers are not known replicas
+    /// Switch to GTIDs although some binlog readers are not named. A replica among them stops replicating
     #[arg(long)]
     ignore_readers: bool,
     /// Do not set binlog_row_metadata to FULL. DDL that bypasses the binlog can then reveal a hidden column
@@ -81,7 +81,11 @@ impl PrepareArgs {
             user_input::server(&self.host, self.port.unwrap_or(MYSQL_PORT)).context("--host")?;
         let source = Server { host, port };
         let watch_ms = duration::parse_ms(&self.watch).context("--watch")?;
-        let mut world = ProvisionWorld::new(self.login.connections()?, None);
+        let file = self.config_file();
+        let node = file
+            .exists()
+            .then(|| ClusterArgs::of_config(&file).client().ok());
+        let mut world = ProvisionWorld::new(self.login.connections_if_any(node.flatten())?, None);
         let account = self.account()?;
         let user = account.user.clone();
         let password = account
@@ -118,9 +122,14 @@ impl PrepareArgs {
         ))
     }
 
+    fn config_file(&self) -> PathBuf {
+        self.config.clone().unwrap_or_else(local_node::place)
+    }
+
     fn account(&self) -> Result<Account> {
-        let file = self.config.clone().unwrap_or_else(local_node::place);
-        let configured = Config::load(&file).ok().and_then(|config| config.source);
+        let configured = Config::load(&self.config_file())
+            .ok()
+            .and_then(|config| config.source);
         let configured = configured.filter(|source| {
             self.account
                 .as_ref()
@@ -148,8 +157,10 @@ impl PrepareArgs {
 impl SemiSyncArgs {
     pub(crate) fn run(self, is_on: bool) -> Result<()> {
         let client = self.node.client()?;
-        let mut world = ProvisionWorld::new(self.login.connections()?, Some(client.clone()));
-        let outcome = run(&Procedure::SemiSync(is_on), &mut world, &self.confirm);
+        let outcome = self.login.connections(&client).and_then(|connections| {
+            let mut world = ProvisionWorld::new(connections, Some(client.clone()));
+            run(&Procedure::SemiSync(is_on), &mut world, &self.confirm)
+        });
         if outcome.is_err() && !is_on {
             note(UNBLOCK_BY_HAND);
         }

@@ -107,6 +107,7 @@ impl ProvisionWorld {
             source: address,
             is_changing_source: failover.operation.is_some() || failover.switching_to.is_some(),
             acknowledges: source.state == SourceState::Streaming && source.semi_sync,
+            has_retention_policy: status.retention_agreed || !status.retention.is_unlimited(),
             stored: status.executed.clone(),
             purged: status.purged.clone(),
             server_id: settings.server_id,

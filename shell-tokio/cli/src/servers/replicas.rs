@@ -109,7 +109,8 @@ impl AttachArgs {
     pub(crate) fn run(self) -> Result<()> {
         let replica = &self.replica;
         let client = replica.node.client()?;
-        let mut world = ProvisionWorld::new(replica.login.connections()?, Some(client.clone()));
+        let mut world =
+            ProvisionWorld::new(replica.login.connections(&client)?, Some(client.clone()));
         let attach = Attach {
             is_forced: self.force,
             ..replica.attachment(&client, &mut world, self.placement)?
@@ -129,7 +130,8 @@ impl RebuildArgs {
         let replica = &self.replica;
         let comparison = self.limits.comparison(String::new())?;
         let client = replica.node.client()?;
-        let mut world = ProvisionWorld::new(replica.login.connections()?, Some(client.clone()));
+        let mut world =
+            ProvisionWorld::new(replica.login.connections(&client)?, Some(client.clone()));
         let rebuild = Rebuild {
             attach: replica.attachment(&client, &mut world, self.placement)?,
             donor: self.donor,
@@ -155,7 +157,7 @@ impl RebuildArgs {
 impl ReplicaArgs {
     pub(crate) fn detach(self) -> Result<()> {
         let client = self.node.client()?;
-        let mut world = ProvisionWorld::new(self.login.connections()?, Some(client.clone()));
+        let mut world = ProvisionWorld::new(self.login.connections(&client)?, Some(client.clone()));
         let user = match &self.replication_user {
             Some(user) => user.clone(),
             None => source_user(&client)?,

@@ -86,7 +86,10 @@ async fn converse(
                 None => false,
             }),
             Next::Query(statement) => conversation.receive(client.query(&statement).await?),
-            Next::Done(result) => {
+            Next::Done(mut result) => {
+                if let Ok(seen) = &mut result.observed {
+                    seen.certificate_risk = client.risk();
+                }
                 client.close().await;
                 return Ok(result);
             }

@@ -17,6 +17,7 @@ use kingbus_platform::config::new_source::{NewSource, describe};
 use kingbus_platform::secret::Keys;
 use kingbus_platform::tls;
 use kingbus_source::settings::{NamedSettings, SourceChange};
+use kingbus_source::trust::Known;
 use kingbus_sql_client::known_servers;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -57,37 +58,30 @@ impl NodeHandle {
         once_ready(|| self.failover(Request::Admit(Box::new(server.clone()), role))).await
     }
 
-    /// Fails with `rejected` if kingbus would acknowledge in the place of one of this server's replicas, and
-    /// with another code if that is unknown. Until the upgrade is finalized, only an alert reports it.
-    pub async fn check_standby(&self, server: &SourceDefinition) -> Result<(), Refusal> {
+    /// Fails if kingbus would acknowledge in the place of one of this server's replicas, or could not protect
+    /// its password or its binlog. If that is unknown, or the upgrade is not finalized, ingest decides later.
+    pub async fn admit_new_source(&self, server: &SourceDefinition) -> Result<(), Refusal> {
         self.wait_for_version().await;
         let status = self.status().await;
         if status.is_some_and(|status| status.cluster_version == Version::MINIMUM.0) {
             return Ok(());
         }
-        let mut result = Err(Refusal::unavailable("The server does not answer."));
+        let role = Role::NewSource {
+            defers_to_standby: server.defers_to_standby(),
+        };
+        let mut objection = None;
         let _ = timeout(STANDBY_TIMEOUT, async {
             loop {
-                result = self.admit(server, Role::AcknowledgedSource).await;
-                if !result
-                    .as_ref()
-                    .is_err_and(|refusal| refusal.code == ErrorCode::Rejected)
-                {
+                let refusal = self.admit(server, role).await.err();
+                objection = refusal.filter(|refusal| refusal.code == ErrorCode::Rejected);
+                if objection.is_none() {
                     return;
                 }
                 sleep(STANDBY_POLL).await;
             }
         })
         .await;
-        result
-    }
-
-    /// Fails only if the server is known to have a standby, because settings may be stored before they work.
-    pub async fn refuse_standby(&self, server: &SourceDefinition) -> Result<(), Refusal> {
-        match self.check_standby(server).await {
-            Err(refusal) if refusal.code == ErrorCode::Rejected => Err(refusal),
-            Ok(()) | Err(_) => Ok(()),
-        }
+        objection.map_or(Ok(()), Err)
     }
 
     /// Fails if the leader cannot log in to a server.
@@ -109,8 +103,8 @@ impl NodeHandle {
     /// Like [`change_source`](Self::change_source), unless the leader objects to the server.
     pub async fn admit_and_change_source(&self, change: SourceChange) -> Result<(), Refusal> {
         self.admit(&change.definition, Role::Source).await?;
-        if change.acknowledges_unasked {
-            self.refuse_standby(&change.definition).await?;
+        if change.is_new {
+            self.admit_new_source(&change.definition).await?;
         }
         self.change_source(change).await
     }
@@ -148,6 +142,11 @@ impl NodeHandle {
     pub fn registered(&self) -> Option<Stream> {
         let host = self.host.lock();
         host.view().registry().streams.get(&self.stream).cloned()
+    }
+
+    /// Returns the stream's servers, each with the key by which it is recognized.
+    pub fn known_servers(&self) -> Vec<(Server, Known)> {
+        known_servers::lock().export(self.stream)
     }
 
     /// Replaces the key by which a server is recognized.

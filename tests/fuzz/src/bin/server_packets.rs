@@ -36,6 +36,7 @@ impl Source {
             compression: Default::default(),
             ssl_mode: SslMode::Disabled,
             public_key: PublicKey::Fetched,
+            looks_for_standby: false,
             rsa_encrypt: |_, plain| Ok(plain.to_vec()),
         };
         Source(Session::new(settings, Epoch(1)), Vec::new())

@@ -8,6 +8,7 @@ use kingbus_admin_api::streams::{NewStream, StreamMove, StreamRebuild, StreamSet
 use kingbus_admin_api::{Done, endpoints};
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::streams::{Overview, StreamOverview};
+use kingbus_api::timeline::TimelineEvent;
 use kingbus_archive_storage::Bucket;
 use kingbus_base::invalid::InvalidValue;
 use kingbus_base::types::NodeId;
@@ -15,6 +16,7 @@ use kingbus_host::{ArchiveId, NodeChoice, View};
 use kingbus_log::members::configured;
 use kingbus_log::state::catalog::Catalog;
 use kingbus_log::state::streams::{RegistryChange, Stream, StreamChange};
+use kingbus_node::io::is_stream_deletion;
 use kingbus_store::node::{audit, source_settings};
 use tokio::time::{sleep, timeout};
 use tracing::warn;
@@ -94,6 +96,9 @@ async fn get(port: Port, Path(name): Path<String>) -> Result<Json<StreamOverview
 
 async fn create(port: Port, body: JsonBody<NewStream>) -> Result<Json<Done>, Failure> {
     let new = body.parse_redacted()?;
+    if !new.allow_old_replicas {
+        port.check_name_is_unused(&new.name).await?;
+    }
     let mut stream = Stream {
         name: new.name,
         ..Stream::default()
@@ -104,12 +109,8 @@ async fn create(port: Port, body: JsonBody<NewStream>) -> Result<Json<Done>, Fai
     if let Some(source) = new.source {
         let change =
             source_settings::plan(source.with_defaults()?, &Catalog::default(), &port.keys)?;
-        if change.acknowledges_unasked {
-            port.node()
-                .await?
-                .refuse_standby(&change.definition)
-                .await?;
-        }
+        let node = port.node().await?;
+        node.admit_new_source(&change.definition).await?;
         stream.source = Some(Box::new(change.definition));
     }
     port.reserve_archived_ids().await?;
@@ -129,7 +130,7 @@ async fn patch(
 }
 
 async fn delete(port: Port, Path(name): Path<String>) -> Result<Json<Done>, Failure> {
-    // Such a stream has had no replicas. With the remark, reusing its name causes no warning.
+    // Such a stream has had no replicas. With the remark, its name may be reused.
     let is_unused = port.host.lock().view().has_never_replicated(&name);
     let deletion = port.change_registry(|view| view.plan_change(&name, StreamChange::Delete));
     audit::with_remark(is_unused.then_some("It had never stored binlog."), deletion).await
@@ -209,6 +210,22 @@ impl Port {
             port: port.map(|port| (port > 0).then_some(port)),
             quota_bytes: quota_bytes.map(|bytes| (bytes > 0).then_some(bytes)),
         })
+    }
+
+    /// Fails if the timeline has a deleted stream with this name, whose replicas may still be reconnecting.
+    pub(crate) async fn check_name_is_unused(&self, name: &str) -> Result<(), Refusal> {
+        let is_deletion = |event: &TimelineEvent| is_stream_deletion(event, name);
+        let deletions = self.node().await?.journal.newest(1, is_deletion);
+        let exists = self.host.lock().view().registry().named(name).is_some();
+        match deletions.first().filter(|_| !exists) {
+            Some(deletion) => Err(Refusal::rejected(format!(
+                "A stream named '{name}' was deleted on {:.10}, and its replicas would apply the new \
+                 stream's transactions. Choose another name. If they are stopped, or the source is the \
+                 same, run `kingbus streams add {name} --allow-old-replicas`.",
+                deletion.time
+            ))),
+            None => Ok(()),
+        }
     }
 
     /// Keeps a new stream out of the directories that an earlier cluster has left in the archive. If the

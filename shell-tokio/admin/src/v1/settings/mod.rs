@@ -10,6 +10,7 @@ use kingbus_admin_api::settings::{
     DesiredSettings, ExportedSettings, SectionApplied, SectionChange, SettingsDiff,
 };
 use kingbus_api::refusal::{ErrorCode, Refusal};
+use kingbus_api::retention::Limits;
 use kingbus_api::streams::DEFAULT;
 use kingbus_base::invalid::InvalidValue;
 use kingbus_base::sealed::Sealed;
@@ -106,6 +107,7 @@ struct Snapshot {
     catalog: Catalog,
     /// Its entry in the registry.
     stream: Option<Stream>,
+    configured_limits: Limits,
     keys: Keys,
 }
 
@@ -125,7 +127,8 @@ impl Snapshot {
         if name != DEFAULT {
             default.wait_for_registry().await?;
         }
-        let snapshot = Snapshot::of(&name, &node, &port.keys).await?;
+        let mut snapshot = Snapshot::of(&name, &node, &port.keys).await?;
+        snapshot.configured_limits = port.config.borrow().limits;
         Ok(match new_stream {
             None => snapshot,
             Some(name) => Snapshot {
@@ -147,6 +150,7 @@ impl Snapshot {
             name: name.to_owned(),
             catalog: node.catalog().await?,
             stream,
+            configured_limits: Limits::default(),
             keys: keys.clone(),
         })
     }
@@ -181,6 +185,7 @@ impl Snapshot {
                 None if self.is_missing() => Registration::Missing,
                 None => Registration::Default,
             },
+            configured_limits: self.configured_limits,
             secrets: self,
         }
     }

@@ -41,25 +41,22 @@ impl Executor {
         };
         match step {
             Step::Registry(step) => {
+                if self.is_new_stream {
+                    let unused = self.default.check_name_is_unused(&self.stream).await;
+                    unused.map_err(Failure::from)?;
+                }
                 let host = self.default.host.lock();
                 self.plan_registry(*step, host.view())
                     .map_err(Failure::from)?;
                 return Ok(self.quota_warning(*step, host.view()));
             }
-            Step::SetSource { source, .. } | Step::UpdateSource(source) => {
+            Step::SetSource(source) | Step::UpdateSource(source) => {
                 self.check_tls(source)?;
                 if !self.is_new_stream {
                     port.check_source(precheck, source).await?;
                 }
-                if matches!(
-                    step,
-                    Step::SetSource {
-                        acknowledges_unasked: true,
-                        ..
-                    }
-                ) && !self.force
-                {
-                    port.refuse_standby(source).await?;
+                if matches!(step, Step::SetSource(_)) && !self.force {
+                    port.admit_new_source(source).await?;
                 }
             }
             Step::SetCandidate(candidate) => {
@@ -115,7 +112,7 @@ impl Executor {
                 drop(change.await?);
             }
             _ if self.is_new_stream => return Err("The stream does not exist yet.".into()),
-            Step::SetSource { source, .. } => node.set_source(Some(source)).await?,
+            Step::SetSource(source) => node.set_source(Some(source)).await?,
             Step::UpdateSource(source) => {
                 let update = SourceUpdate {
                     definition: Some(source),

@@ -8,7 +8,7 @@ use axum::Json;
 use axum::http::StatusCode;
 use axum::response::Response;
 use kingbus_admin_api::Done;
-use kingbus_admin_api::source::{SourceSettings, leaders_source};
+use kingbus_admin_api::source::{RecordedCas, SourceSettings, leaders_source};
 use kingbus_api::refusal::Refusal;
 use kingbus_api::status::SourceStatus;
 use kingbus_base::invalid::InvalidValue;
@@ -50,8 +50,8 @@ impl Port {
         let change = self.source_change(new).await?;
         let precheck = precheck::parse(query).map_err(bad_request)?;
         self.check_source(precheck, &change.definition).await?;
-        if change.acknowledges_unasked && !precheck.force {
-            self.refuse_standby(&change.definition).await?;
+        if change.is_new && !precheck.force {
+            self.admit_new_source(&change.definition).await?;
         }
         Ok(change)
     }
@@ -89,6 +89,12 @@ pub(crate) async fn settings(port: Port) -> Result<Json<SourceSettings>, Respons
             PublicKey::None | PublicKey::Fetched => None,
         },
     }))
+}
+
+pub(crate) async fn recorded_cas(port: Port) -> Result<Json<RecordedCas>, Response> {
+    let node = port.node().await.map_err(node_refusal)?;
+    let servers = node.known_servers();
+    Ok(Json(RecordedCas { servers }))
 }
 
 pub(crate) async fn source(port: Port) -> Result<Json<SourceStatus>, Response> {

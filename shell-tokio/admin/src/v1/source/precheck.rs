@@ -37,9 +37,9 @@ impl Port {
         self.precheck(precheck, new, Role::Source, is_working).await
     }
 
-    pub(crate) async fn refuse_standby(&self, new: &SourceDefinition) -> Result<(), Response> {
+    pub(crate) async fn admit_new_source(&self, new: &SourceDefinition) -> Result<(), Response> {
         let node = self.node().await.map_err(node_refusal)?;
-        let result = node.refuse_standby(new).await;
+        let result = node.admit_new_source(new).await;
         result.map_err(|refusal| refused(StatusCode::CONFLICT, refusal))
     }
 

@@ -44,7 +44,7 @@ impl ServerArgs {
         let address = server_at(host, self.port)?;
         let connections = self
             .login
-            .connections_with(Some("KINGBUS_RESTORE_PASSWORD"))?;
+            .connections_with(&client, Some("KINGBUS_RESTORE_PASSWORD"))?;
         Ok(Access {
             client,
             connections,

@@ -112,7 +112,7 @@ struct ServerArgs {
 impl UndoArgs {
     pub(crate) fn run(&self) -> Result<()> {
         let client = self.node.client()?;
-        let mut server = match self.server.connect()? {
+        let mut server = match self.server.connect(&client)? {
             Some(server) if self.server.apply => return self.apply(&client, server),
             server => server,
         };
@@ -249,11 +249,13 @@ impl UndoArgs {
 }
 
 impl ServerArgs {
-    fn connect(&self) -> Result<Option<Server>> {
+    fn connect(&self, client: &Client) -> Result<Option<Server>> {
         let Some(host) = &self.host else {
             return Ok(None);
         };
-        let connections = self.login.connections_with(Some("KINGBUS_UNDO_PASSWORD"))?;
+        let connections = self
+            .login
+            .connections_with(client, Some("KINGBUS_UNDO_PASSWORD"))?;
         Server::connect(&connections, server_at(host, self.port)?).map(Some)
     }
 }
