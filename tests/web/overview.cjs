@@ -50,6 +50,17 @@ async function overview(ui, { monitor, candidates, replica }) {
       await ui.answers(title, level, `About ${title.toLowerCase()}`, 'One.', 'Two.');
     }
   }
+  const alert = { name: 'a', urgency: 'warning', node: null, for_s: 1, text: '', means: '', todo: '' };
+  for (const [level, findings, header] of [
+    ['warning', [], 'Warning'], ['critical', [], 'Critical'], ['critical', [alert], 'Critical'],
+  ]) {
+    await show(({ status }) => {
+      Object.values(status.answers).forEach((answer) => Object.assign(answer, { level: 'ok' }));
+      Object.assign(status.answers.commits, { level });
+      Object.assign(status, { findings });
+    });
+    await ui.sees(ui.page.getByRole('banner'), header);
+  }
   await topology(ui, show, candidates[0], replica);
   await binlog(ui, show);
 

@@ -312,6 +312,17 @@ async function noQuorum(ui, { admin, replica }) {
     await ui.open(title);
     assert.equal(await ui.page.locator('main button').count(), 0, title);
   }
+  const claims = /\b(Running|Live|Healthy|Streaming|Replicating|Protected|Ready|Archiving|Enabled)\b/;
+  for (const [title, loaded] of [
+    ['Overview', 'search'], ['Source', 'Not replicating'], ['Nodes', 'Unreachable'],
+    ['Replicas', 'search-index'], ['Binlog', 'Backlog'], ['Retention', '7 d'], ['Row changes', 'Tables'],
+    ['Row history', 'Key'], ['Events', 'no-leader'], ['Checks', 'no-leader'], ['Sinks', 'Unknown'],
+  ]) {
+    await ui.open(title);
+    await ui.sees(ui.page.getByRole('main'), loaded);
+    await ui.sees(ui.page.getByRole('banner'), 'Critical');
+    assert.doesNotMatch(await ui.page.getByRole('main').innerText(), claims, title);
+  }
 }
 
 /** A node with the streams `a` and `b`, which have no source. Creates and deletes the stream `c`. */

@@ -218,6 +218,8 @@ kinds! {
     ArchiveGap: Cluster,
     /// Binlog fills 80% of the space that a node has for it, and no retention limit bounds its size.
     DiskFilling: Node,
+    /// A sink or a reader token can deliver wrong rows or hidden data, because of a setting.
+    CdcUnsafe: Cluster,
 }
 
 impl Kind {

@@ -480,6 +480,12 @@ impl Kind {
                 "Kafka has rejected records, so they are missing from their topics.",
                 "Read the dead-letter topic, fix the cause, and run `kingbus sinks ack NAME`.",
             ),
+            Kind::CdcUnsafe => (
+                "cdc-unsafe",
+                Warning,
+                "Changes are still delivered, but a copy may be wrong or may get hidden data.",
+                "Change the setting that the alert names. `kingbus doctor` lists all of a sink's problems.",
+            ),
             Kind::OverQuota => (
                 "over-quota",
                 Critical,

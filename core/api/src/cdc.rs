@@ -55,7 +55,7 @@ pub struct SinkStatus {
     pub name: String,
     /// The brokers, or the scheme and host of the webhook.
     pub destination: String,
-    /// `starting`, `running`, `retrying`, `paused` or `stopped`.
+    /// `starting`, `running`, `retrying`, `paused` or `stopped`, or `unknown` while this node has no leader.
     pub state: SinkState,
     /// ID of the node that runs it.
     pub node: Option<u64>,
@@ -63,8 +63,7 @@ pub struct SinkStatus {
     pub lag_transactions: u64,
     /// That node's latest report.
     pub report: SinkReport,
-    /// False while this node has no leader. Then a sink that is `starting` may be in any state, and so may
-    /// its tables.
+    /// Whether all stale tables are known. That needs a schema history, and a leader.
     #[serde(default)]
     pub tracks_tables: bool,
     /// The tables that are stale, and those that a snapshot is reading now.
@@ -76,16 +75,6 @@ pub struct SinkStatus {
     pub fencing_error: Option<String>,
     /// The cause of its latest dead letter, until that is acknowledged.
     pub dead_letter: Option<String>,
-}
-
-impl SinkStatus {
-    /// Returns its state for people.
-    pub fn state_text(&self) -> &'static str {
-        match self.state {
-            SinkState::Starting if !self.tracks_tables => "unknown",
-            state => state.as_str(),
-        }
-    }
 }
 
 /// What the node that runs a sink reports about it. Counts restart when another node takes over.
@@ -108,10 +97,12 @@ pub struct SinkReport {
     pub dead_letters: u64,
 }
 
-/// What a background task of the leader reports to all nodes.
+/// What a background task of the leader reports.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CdcReport {
     QueryServer(QueryServerHealth),
     /// The sinks that have started, by name.
     Sinks(BTreeMap<String, SinkReport>),
+    /// What is unsafe about each sink and reader token, by its description. Only the leader gets it.
+    Unsafe(BTreeMap<String, String>),
 }

@@ -13,7 +13,8 @@ use crate::string_enum::string_enum;
 pub struct SinkTable {
     /// `DATABASE.TABLE`, or a pattern such as `shop.*` for all of the sink's tables that match it.
     pub table: String,
-    /// `reading`, `live` or `stale`. A stale table stays stale while it is read again.
+    /// `reading`, `live` or `stale`, or `unknown` unless the sink has `tracks_tables`. A stale table stays
+    /// stale while it is read again.
     pub state: TableState,
     /// Why it has last become stale.
     pub reason: Option<StaleReason>,
@@ -61,6 +62,8 @@ string_enum! {
         LeftoverRows = "leftover-rows",
         TopicChanged = "topic-changed",
         Requested = "requested",
+        /// From cluster version 7 on.
+        Unlogged = "unlogged",
     }
 }
 
@@ -204,6 +207,9 @@ impl StaleReason {
             }
             StaleReason::TopicChanged => "its topic was deleted, or partitions were added",
             StaleReason::Requested => "an operator has requested a repair",
+            StaleReason::Unlogged => {
+                "the source has left it out of the binlog (binlog-do-db or binlog-ignore-db)"
+            }
             StaleReason::Unknown => "of a reason that this version does not know",
         }
     }

@@ -10,13 +10,13 @@ use super::cursor::Cursor;
 use super::filter::shadow;
 use super::history::State;
 use super::lineage::{Origin, folded};
-use super::{Author, Ddl, DdlKind, Definition, History, Name, Renames, Statement, fold_case};
+use super::{Ddl, DdlKind, Definition, History, Name, Renames, Statement, fold_case};
 
 /// Limit on the tables that one `CREATE TABLE ... SELECT` is taken to copy.
 const ORIGINALS_MAX: usize = 64;
 
-/// More tables with the same columns are shards or periods rather than copies.
-const TWINS_MAX: usize = 8;
+/// If more tables have all columns of a new one, they are shards or periods, or the names are commonplace.
+const SUPERSETS_MAX: usize = 8;
 
 /// Limit on the tables of a database that are compared with each new one.
 const COMPARED_MAX: usize = 10_000;
@@ -74,15 +74,13 @@ impl Renames {
                     return;
                 }
                 self.note_table(number, table, before);
-                // A dump has the layout of SHOW CREATE TABLE.
-                let is_dump = statement.author != Author::Client && before.is_new_name(table);
-                if (statement.is_filled || is_dump)
+                if (statement.is_filled || before.is_new_name(table))
                     && let Some(created) = before.created(table, *body, statement)
                 {
                     let originals = if statement.is_filled {
                         before.possible_originals(&table.0, &created)
                     } else {
-                        before.twins(table, &created)
+                        before.supersets(table, &created)
                     };
                     for original in originals {
                         self.lineage
@@ -172,13 +170,8 @@ impl History {
         let columns = column_names(created);
         let is_possible = |other: &Definition| {
             let others = column_names(other);
-            let key = other.key_names().unwrap_or_default();
-            // Almost every table has an `id`.
-            let shares_values = columns
-                .intersection(&others)
-                .any(|name| !key.contains(name));
-            columns == others
-                || shares_values && (columns.is_subset(&others) || others.is_subset(&columns))
+            (columns.is_subset(&others) || others.is_subset(&columns))
+                && shares_values(&columns, other)
         };
         let possible = self
             .definitions()
@@ -189,34 +182,45 @@ impl History {
         names
     }
 
-    /// Returns the other tables of a database that have the same columns in the same order.
-    fn twins(&self, table: &Name, created: &Definition) -> Vec<&Name> {
+    /// Returns the other tables of a database that have all columns of a new one. A dump or an
+    /// `INSERT ... SELECT` may fill it with their rows.
+    fn supersets(&self, table: &Name, created: &Definition) -> Vec<&Name> {
         let (database, _) = self.key(table);
-        let is_twin = |other: &Definition| {
-            other.columns.len() == created.columns.len()
-                && other
-                    .columns
-                    .iter()
-                    .zip(&created.columns)
-                    .all(|(a, b)| a.name == b.name)
+        let columns = column_names(created);
+        let is_superset = |other: &Definition| {
+            let has = |name: &String| {
+                let mut names = other.columns.iter().map(|column| &column.name);
+                names.any(|own| {
+                    own.eq_ignore_ascii_case(name) || !own.is_ascii() && fold_case(own) == *name
+                })
+            };
+            columns.iter().all(has) && shares_values(&columns, other)
         };
         let others = self.tables.range((database.clone(), String::new())..);
         let others = others
             .take_while(|(name, _)| name.0 == database)
             .take(COMPARED_MAX);
-        let twins = others.filter(|(_, states)| {
+        let supersets = others.filter(|(_, states)| {
             states
                 .last()
                 .and_then(|(_, state)| state.known())
-                .is_some_and(is_twin)
+                .is_some_and(is_superset)
         });
-        let names = Vec::from_iter(twins.map(|(name, _)| name).take(TWINS_MAX + 1));
-        if names.len() > TWINS_MAX {
+        let names = Vec::from_iter(supersets.map(|(name, _)| name).take(SUPERSETS_MAX + 1));
+        if names.len() > SUPERSETS_MAX {
             Vec::new()
         } else {
             names
         }
     }
+}
+
+/// Whether a table has more of these columns than its key, because almost every table has an `id`.
+fn shares_values(columns: &BTreeSet<String>, other: &Definition) -> bool {
+    let others = column_names(other);
+    let key = other.key_names().unwrap_or_default();
+    let mut shared = columns.intersection(&others);
+    *columns == others || shared.any(|name| !key.contains(name))
 }
 
 /// Omits the primary key that MySQL generates.

@@ -43,7 +43,7 @@ pub use node_request::{
 pub use packets::{Extent, Packets};
 pub use passthrough::{
     Action, CATCH_UP_MS_MAX, CatchUp, CatchUpStep, Holds, PositionOf, ServerProgress,
-    UpstreamLogin, UpstreamReply, UpstreamRequest, Wait, password_probes,
+    UpstreamLogin, UpstreamReply, UpstreamRequest, Wait, grants_select, password_probes,
 };
 pub use session::{IDLE_SECONDS_MAX, Identity, Input, Output, RESPONSES_BYTES_MAX, Route, Session};
 pub use sql::Events;

@@ -9,13 +9,13 @@ use kingbus_schema::{History, Name, Selection};
 /// A refusal names this many tables or columns.
 const NAMED_MAX: usize = 10;
 
-/// Fails if a pattern in these settings is misspelled, or if the sink would stop at one of its tables.
+/// Fails if a pattern in these settings is misspelled.
 pub fn check_patterns(changed: &SinkSettings, history: &History) -> Result<(), InvalidValue> {
     let all = Selection::default();
     let text = |setting: &Option<String>| setting.clone().unwrap_or_default();
     let tables: Selection = text(&changed.tables).parse().unwrap_or_default();
     for (key, rules) in [
-        ("tables", Ok(tables.clone())),
+        ("tables", Ok(tables)),
         (
             "exclude_columns",
             all.clone().without_columns(&text(&changed.exclude_columns)),
@@ -34,14 +34,11 @@ pub fn check_patterns(changed: &SinkSettings, history: &History) -> Result<(), I
             return Err(InvalidValue::of(key, text));
         }
     }
-    match relatives_of_excluded(&tables, history).into_iter().next() {
-        Some(text) => Err(InvalidValue::of("tables", text)),
-        None => Ok(()),
-    }
+    Ok(())
 }
 
 /// Describes each selected table that may be an excluded one under another name.
-pub fn relatives_of_excluded(selection: &Selection, history: &History) -> Vec<String> {
+pub(crate) fn relatives_of_excluded(selection: &Selection, history: &History) -> Vec<String> {
     let mut selection = selection.clone();
     selection.follow_renames(history.renames(), u64::MAX);
     let selected = history

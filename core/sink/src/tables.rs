@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use kingbus_api::cdc::SinkStatus;
 use kingbus_api::sink_tables::{SinkTable, TableSet, TableState};
 use kingbus_schema::{Name, Selection};
 
@@ -33,6 +34,16 @@ pub fn list(stored: &Assignment, names: impl IntoIterator<Item = Name>) -> Vec<S
         (None, _) => SinkTable::new(tables.to_string(), TableState::Live),
     };
     all.iter().map(describe).collect()
+}
+
+/// Calls no table live if the sink may have stale ones that this node does not know of.
+pub fn as_known(mut tables: Vec<SinkTable>, status: &SinkStatus) -> Vec<SinkTable> {
+    for table in &mut tables {
+        if table.state == TableState::Live && !status.tracks_tables {
+            table.state = TableState::Unknown;
+        }
+    }
+    tables
 }
 
 /// Parses patterns that were validated before they were stored.

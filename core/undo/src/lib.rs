@@ -79,6 +79,8 @@ pub struct Options {
     pub exempt_columns: Vec<ColumnName>,
     /// Whether every row change is a transaction of its own.
     pub commits_each_change: bool,
+    /// Whether the range is meant to reach the newest transaction of the source.
+    pub is_open_ended: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -115,6 +115,13 @@ impl UndoQuery {
         let endpoint: Endpoint<(), UndoQuery, (), Raw> = at("GET /v1/undo/rows");
         endpoint.query(self).target()
     }
+
+    /// Whether the range is meant to reach the newest transaction of the source.
+    pub fn is_open_ended(&self) -> bool {
+        let is_latest =
+            |until: &str| matches!(&*until.trim().to_ascii_lowercase(), "latest" | "now");
+        self.target.is_none() && self.until.as_deref().is_none_or(is_latest)
+    }
 }
 
 /// An undo.

@@ -42,6 +42,7 @@ use self::server::errors::{Failure, bad_request, error, node_refusal, refused};
 use self::server::limits::{Caller, Limits, READERS_MAX};
 use self::server::{dispatch, limits};
 use self::v1::binlog::binlogs;
+pub use self::v1::cdc::audit::audit_cdc;
 use self::v1::cluster::operations::Operations;
 pub use self::v1::settings::export_settings;
 

@@ -305,6 +305,7 @@ impl NewStream {
             query::monitor::run(streams.node, streams.dumps.archive().clone(), streams.keys)
         });
         tasks.spawn_restarting("sink supervisor", streams, sinks::run);
+        tasks.spawn_restarting("CDC audit", &self.ports.admin, kingbus_admin::audit_cdc);
         let index = self.ports.admin.row_index.clone();
         let state = (index, streams.clone(), self.config.data.clone());
         tasks.spawn_restarting("row index", &state, |(index, streams, data)| {

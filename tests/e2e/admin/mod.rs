@@ -6,5 +6,6 @@ mod api;
 mod doctor;
 mod events;
 mod incidents;
+mod no_quorum;
 mod prometheus;
 mod web_ui;

@@ -1,5 +1,6 @@
 //! Tests the web UI in a real browser. The steps in the browser are in `tests/web`.
 
+use std::collections::VecDeque;
 use std::fs;
 use std::time::Duration;
 
@@ -11,6 +12,8 @@ use kingbus_harness::replica_set::{Clients, Layout, ReplicaSet, Workload};
 use kingbus_harness::side_by_side::{SideBySide, command};
 use kingbus_harness::{browser, ports};
 use serde_json::{Value, json};
+
+use crate::sinks::webhook::listen;
 
 /// Markup that is also valid as the name of an account, a consumer and a table.
 const HOSTILE: &str = "<img>";
@@ -113,6 +116,17 @@ fn slow_operator_runs_a_cluster_through_a_switchover_a_failover_and_an_outage() 
     browser::play("failover", port, &facts);
     assert_eq!(set.writable().len(), 1);
 
+    let (webhook, _) = listen(VecDeque::new());
+    let node = &mut set.cluster.nodes[shown];
+    node.token = Some(ADMIN_TOKEN.to_owned());
+    node.eventually(&[
+        "sinks",
+        "add",
+        "search",
+        "--url",
+        &format!("http://{webhook}/"),
+    ]);
+    node.wait_output(&["sinks"], "running");
     set.cluster.nodes[leader].kill();
     set.cluster.nodes[other].kill();
     browser::play("noQuorum", port, &facts);

@@ -13,7 +13,7 @@ use kingbus_harness::process::Process;
 use kingbus_harness::{http, kafka, ports, wait};
 use serde_json::Value;
 
-use super::{UNLOGGED_CASCADES, wait_delivered, words};
+use super::{FULL_METADATA, UNLOGGED_CASCADES, wait_delivered, words};
 
 const GUIDE: &str = include_str!("../../../docs/guides/copies.md");
 
@@ -88,7 +88,7 @@ fn stale_tables_are_reported_until_the_guides_consumer_has_their_rows() {
         "copy",
         1,
         Versions::all(Version::V8_4),
-        &[UNLOGGED_CASCADES],
+        &[UNLOGGED_CASCADES, FULL_METADATA],
     );
     stage.run(&[
         "CREATE DATABASE d",
@@ -117,12 +117,12 @@ fn stale_tables_are_reported_until_the_guides_consumer_has_their_rows() {
         "does not exist",
     );
     let added = stage.node().succeeds(&words(&format!(
-        "sinks add typos --tables typo.* --exclude-columns d.*.typo --mask-key-file {} {}",
+        "sinks add typos --tables typo*.* --exclude-columns d.*.typo --mask-key-file {} {}",
         stage.scratch.path().join("copy.secret").display(),
         consumer.options
     )));
     for warning in [
-        "typo.* does not exist",
+        "typo*.* does not exist",
         "d.*.typo does not exist",
         "nothing is masked",
     ] {
@@ -210,6 +210,7 @@ fn markers_enclose_masked_rows_in_every_partition_once_a_failed_snapshot_resumes
         "CREATE DATABASE d",
         "CREATE TABLE d.t (id INT PRIMARY KEY, v TEXT, unlisted CHAR(7) DEFAULT 'private')",
         "REVOKE SELECT ON *.* FROM reader",
+        "/*!80000 SET GLOBAL binlog_row_metadata = FULL */",
     ]);
     let key = stage.scratch.path().join("mask.key");
     fs::write(&key, "sesame\n").expect("written");
@@ -301,6 +302,7 @@ fn cascade_that_passed_without_a_schema_history_is_reported_once_there_is_one() 
         "DELETE FROM d.t WHERE id = 1",
     ]);
     wait_delivered(node, "s");
+    node.wait_output(&["status"], "tables unknown");
     node.succeeds(&words("sinks set s --batch-size 5"));
     node.succeeds(&words("schema snapshot"));
     wait::until("the table is stale", || {

@@ -17,7 +17,9 @@ use super::webhook::listen;
 use super::{run, wait_delivered, words};
 
 /// Each keeps the columns `id` and `{secret}` in the table `{t}`. `{n}` is a new number.
-const REVEALING: [&str; 14] = [
+const REVEALING: [&str; 16] = [
+    "CREATE TABLE typed{n} (id INT PRIMARY KEY, {secret} VARCHAR(40)); {copy typed{n}}",
+    "CREATE TABLE pans{n} (pan VARCHAR(40) PRIMARY KEY); INSERT INTO pans{n} SELECT pan FROM vault",
     "CREATE TABLE whole{n} (PRIMARY KEY (id)) AS SELECT * FROM {t}",
     "CREATE TABLE part{n} (PRIMARY KEY (id)) AS SELECT id, {secret} FROM {t}; RENAME TABLE part{n} TO p{n}",
     "CREATE TABLE cards{n} LIKE vault; INSERT INTO cards{n} SELECT * FROM vault; \
@@ -118,6 +120,7 @@ fn migrate_at_random(version: Version, seed: u64, has_kafka: bool) {
          CREATE TABLE vault (id INT PRIMARY KEY, pan TEXT); INSERT INTO vault VALUES (1, 'locked')",
     );
     stage.node().wait_output(&["schema"], "d.vault");
+    stage.run(&["SET GLOBAL binlog_row_metadata = FULL"]);
     let (address, receiver) = listen(VecDeque::new());
     let secret_file = stage.scratch.path().join("secret");
     std::fs::write(&secret_file, "planted-secret-of-a-sufficient-length").expect("written");
@@ -180,6 +183,8 @@ fn migrate_at_random(version: Version, seed: u64, has_kafka: bool) {
             .node()
             .refuses(&words(&format!("sinks {arguments}")), refusal);
     }
+    // The rules must also hold for a running sink whose column names come from the schema history.
+    stage.run(&["SET GLOBAL binlog_row_metadata = DEFAULT"]);
     let (mut table, mut secret) = ("users".to_owned(), "email".to_owned());
     let mut migrations = [REVEALING; 2].concat();
     migrations.shuffle(&mut rng);

@@ -5,6 +5,7 @@ mod brokers;
 mod copy;
 mod debezium;
 mod migrations;
+mod refusals;
 mod relay;
 mod repair;
 mod transactions;
@@ -20,6 +21,9 @@ use serde_json::Value;
 
 /// MySQL 9.6 and later log cascades by default.
 const UNLOGGED_CASCADES: &str = "--loose-innodb-native-foreign-keys=ON";
+
+/// Column rules need it.
+const FULL_METADATA: &str = "--loose-binlog-row-metadata=FULL";
 
 pub(crate) fn words(line: &str) -> Vec<&str> {
     line.split_whitespace().collect()

@@ -236,7 +236,7 @@ fn target_must_have_the_transactions_and_take_writes(stage: &Stage) {
             &format!("SET GLOBAL gtid_slave_pos = '{mistake}'"),
         ]);
         other.run(&[&format!("SET GLOBAL server_id = {}", id(source))]);
-        refuses(&other, "has the server_id of the transactions");
+        refuses(&other, "is not the source");
         other.run(&[&own]);
     } else {
         other.run_translated(&[
@@ -245,14 +245,11 @@ fn target_must_have_the_transactions_and_take_writes(stage: &Stage) {
         ]);
     }
 
+    refuses(&other, "is not the source");
     other.run(&["INSERT INTO d.t (id) VALUES (1)"]);
-    assert!(run_script(&other, "root", &script).contains("This server is not the source"));
-    let (rehearsal, _) = apply(stage, other.port(), &[&mistake, "--batch-size=1"]);
-    assert!(
-        rehearsal.contains("not this stream's source")
-            && rehearsal.contains("1 of 2 row changes are"),
-        "{rehearsal}"
-    );
+    let arguments = [&mistake, "--batch-size=1", "--ignore=other-server"];
+    let (rehearsal, _) = apply(stage, other.port(), &arguments);
+    assert!(rehearsal.contains("1 of 2 row changes are"), "{rehearsal}");
     source.run(&["SET GLOBAL read_only = 1"]);
     refuses(source, "The server is read-only");
     assert!(apply(stage, source.port(), &[&mistake, "--ignore=read-only"]).1);
@@ -286,7 +283,14 @@ fn tables_without_a_key_are_not_scanned_for_each_row(stage: &Stage) {
     undo(&stage.run(&["UPDATE d.keyless SET n = 1 WHERE code > '4180'"]));
     stage.run(&["ALTER TABLE d.keyless DROP KEY code"]);
     let mistake = stage.run(&["DELETE FROM d.keyless"]);
+    let printed = script(stage, &[&mistake]);
     undo(&mistake);
+    let output = run_script(&stage.source, "root", &printed);
+    assert!(
+        output.contains("d.keyless already has the rows"),
+        "{output}"
+    );
+    assert_eq!(rows_of(&stage.source, "keyless"), before);
     stage.run(&[
         "SET sql_log_bin = 0",
         "ALTER TABLE d.keyless MODIFY n DECIMAL(3,1)",
@@ -311,6 +315,10 @@ fn stale_binlog_is_named(stage: &Stage) {
     node.wait_output(&["status"], "paused");
     stage.source.run(&["DELETE FROM d.t"]);
     let lag = "1 transaction(s) behind the source";
-    assert!(node.succeeds(&commands[0]).contains(lag));
+    let (refusal, is_done) = node.command(&commands[0], None);
+    assert!(!is_done && refusal.contains(lag), "{refusal}");
+    let (_, until) = refusal.trim_end().split_once("--until ").expect(&refusal);
+    let bounded = [&commands[0][..], &["--until", until.trim_end_matches('.')]].concat();
+    assert!(node.succeeds(&bounded).contains("Undo of 1 row"));
     node.refuses(&commands[1], lag);
 }

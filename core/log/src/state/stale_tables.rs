@@ -78,6 +78,15 @@ impl StaleTables {
             .max_by_key(|mark| mark.serial)
     }
 
+    /// Whether these tables are stale for a reason, and stay so after all unfinished reads.
+    pub fn stays_stale(&self, tables: &TableSet, reason: StaleReason) -> bool {
+        self.marks().any(|(marked, mark)| {
+            marked.contains(tables)
+                && mark.reasons().any(|own| own == reason)
+                && self.reads.values().all(|read| read.serial < mark.serial)
+        })
+    }
+
     /// Describes these tables with the reasons of all marks that apply to them, unless they are live.
     pub fn describe(&self, tables: &TableSet) -> Option<SinkTable> {
         let mut mark = *self.mark_of(tables)?;

@@ -19,6 +19,7 @@ const LAG_MS_MAX: u64 = 60_000;
 pub(crate) struct CdcHealth {
     query_server: Option<QueryServerHealth>,
     sinks: BTreeMap<String, SinkReport>,
+    unsafe_settings: BTreeMap<String, String>,
 }
 
 impl CdcHealth {
@@ -26,6 +27,7 @@ impl CdcHealth {
         match report {
             CdcReport::QueryServer(health) => self.query_server = Some(health),
             CdcReport::Sinks(sinks) => self.sinks = sinks,
+            CdcReport::Unsafe(all) => self.unsafe_settings = all,
         }
     }
 
@@ -58,6 +60,7 @@ impl CdcHealth {
             let state = match () {
                 () if sink.is_paused => SinkState::Paused,
                 () if sink.failure.is_some() => SinkState::Stopped,
+                () if !has_leader => SinkState::Unknown,
                 () if report.error.is_some() => SinkState::Retrying,
                 () if sink.holder.is_some() && reported.is_some() => SinkState::Running,
                 () => SinkState::Starting,
@@ -95,7 +98,7 @@ impl CdcHealth {
                 lag_transactions: applied.transactions().saturating_sub(stored),
                 report,
                 tables,
-                tracks_tables: has_leader,
+                tracks_tables: has_leader && !delivery.is_some_and(|one| one.misses_cascades),
                 snapshot_error: delivery.and_then(|delivery| delivery.snapshot_error.clone()),
                 fencing_error: delivery.and_then(|delivery| delivery.fencing.error().cloned()),
                 dead_letter: delivery.and_then(|delivery| delivery.dead_letter.clone()),
@@ -122,6 +125,13 @@ impl CdcHealth {
             Some((Kind::QueryServerUnhealthy, String::new(), error.or(lag)?))
         });
         let mut all: Vec<_> = of_sinks.chain(of_server).collect();
+        for (subject, text) in &self.unsafe_settings {
+            all.push((
+                Kind::CdcUnsafe,
+                subject.clone(),
+                format!("{subject}: {text}"),
+            ));
+        }
         for (name, delivery) in &applied.catalog.cdc.deliveries {
             let stale = stale_text(delivery).filter(|_| !delivery.ignores_stale);
             for (kind, predicate, cause) in [
@@ -185,7 +195,7 @@ fn stale_text(delivery: &Delivery) -> Option<String> {
 }
 
 #[test]
-fn sink_is_not_shown_as_running_without_a_leader() {
+fn sink_is_shown_as_running_and_live_only_on_evidence() {
     use kingbus_base::sealed::Sealed;
     use kingbus_base::types::{Index, NodeId};
     use kingbus_log::state::cdc::{Sink, SinkDefinition};
@@ -215,9 +225,15 @@ fn sink_is_not_shown_as_running_without_a_leader() {
     ] {
         let sink = health.sinks(&applied, has_leader).remove(0);
         assert_eq!(
-            (sink.state_text(), sink.node, sink.report.records_per_s),
+            (sink.state.as_str(), sink.node, sink.report.records_per_s),
             expected
         );
         assert_eq!(sink.tracks_tables, has_leader);
     }
+    let deliveries = &mut applied.catalog.cdc.deliveries;
+    deliveries
+        .entry("s".to_owned())
+        .or_default()
+        .misses_cascades = true;
+    assert!(!health.sinks(&applied, true)[0].tracks_tables);
 }

@@ -357,6 +357,7 @@ impl Health {
             let report = report.map(|report| Report {
                 // Alerts are listed once for the whole cluster, not per node.
                 alerts: Vec::new(),
+                serving: report.serving && silent_ms <= UNREACHABLE_AFTER_MS,
                 // An unreachable leader's last word says nothing about the source now.
                 source: report.source.filter(|_| silent_ms <= UNREACHABLE_AFTER_MS),
                 candidates: if silent_ms <= UNREACHABLE_AFTER_MS {

@@ -1,5 +1,6 @@
 //! Routes admin requests to the components that execute them.
 
+use kingbus_api::cdc::CdcReport;
 use kingbus_api::refusal::ErrorCode;
 use kingbus_failover::{Request, Switchover};
 
@@ -118,7 +119,10 @@ impl Node {
                 self.health.schema = Some(report);
             }
             AdminInput::CdcReport(report) => {
-                self.announce(&ControlMessage::Cdc(report.clone()));
+                // Cluster version 6 cannot decode that one, and the others get its alerts anyway.
+                if !matches!(report, CdcReport::Unsafe(_)) {
+                    self.announce(&ControlMessage::Cdc(report.clone()));
+                }
                 self.health.cdc.record(report);
             }
             AdminInput::ChangeCdc { token, change } => {

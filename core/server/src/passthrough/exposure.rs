@@ -1,4 +1,4 @@
-//! Finds out whether pass-through clients could read passwords on the query server.
+//! Finds out whether the query server's account can read too much, or nothing.
 
 /// The tables in `mysql` with passwords or their hashes, and the column that has them.
 const SECRETS: [(&str, &str); 5] = [
@@ -22,4 +22,30 @@ pub fn password_probes() -> impl Iterator<Item = (String, String)> {
             warning,
         )
     })
+}
+
+/// Whether the result of `SHOW GRANTS`, which includes the active roles, lets the account read any table.
+pub fn grants_select(grants: &[String]) -> bool {
+    grants.iter().any(|grant| {
+        let privileges = grant
+            .strip_prefix("GRANT ")
+            .and_then(|rest| rest.split_once(" ON "));
+        privileges
+            .is_some_and(|(list, _)| list.contains("SELECT") || list.contains("ALL PRIVILEGES"))
+    })
+}
+
+#[test]
+fn account_needs_select_on_something() {
+    for (grant, can_read) in [
+        ("GRANT REPLICATION CLIENT ON *.* TO `SELECT`@`%`", false),
+        ("GRANT `role`@`%` TO `reader`@`%`", false),
+        (
+            "GRANT INSERT, SELECT (`id`) ON `d`.`t` TO `reader`@`%`",
+            true,
+        ),
+        ("GRANT ALL PRIVILEGES ON `d`.* TO `reader`@`%`", true),
+    ] {
+        assert_eq!(grants_select(&[grant.to_owned()]), can_read, "{grant}");
+    }
 }

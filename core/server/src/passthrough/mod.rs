@@ -18,7 +18,7 @@ use kingbus_api::status::Status;
 
 pub use self::catch_up::{CATCH_UP_MS_MAX, CatchUp, CatchUpStep, ServerProgress};
 pub(crate) use self::execute::without_attributes;
-pub use self::exposure::password_probes;
+pub use self::exposure::{grants_select, password_probes};
 pub(crate) use self::guard::vet;
 pub use self::holds::{Action, Holds, Wait};
 pub(crate) use self::response::{Expected, ResponseReader};

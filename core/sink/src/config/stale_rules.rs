@@ -9,7 +9,8 @@ const KEY: &str = "on_stale";
 const RULES_MAX: usize = 100;
 
 /// Requests and the log also make these marks, so a sink cannot leave them out.
-const NEVER_IGNORED: [StaleReason; 6] = [
+const NEVER_IGNORED: [StaleReason; 7] = [
+    StaleReason::Unlogged,
     StaleReason::Requested,
     StaleReason::Settings,
     StaleReason::NotRead,
@@ -91,6 +92,11 @@ impl StaleRules {
         !self.rules.is_empty()
             && !NEVER_IGNORED.contains(&reason)
             && self.action(tables, reason) == OnStale::Ignore
+    }
+
+    /// Whether the operator has named this reason, or ignores all.
+    pub(crate) fn expects(&self, reason: StaleReason) -> bool {
+        self.ignores_all() || self.rules.iter().any(|rule| rule.reason == Some(reason))
     }
 
     pub fn resnapshots_any(&self) -> bool {

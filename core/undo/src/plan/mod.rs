@@ -5,6 +5,7 @@ pub(crate) mod column;
 pub(crate) mod column_name;
 pub(crate) mod foreign_keys;
 mod remedies;
+mod removed_rows;
 pub(crate) mod repeats;
 pub(crate) mod table;
 mod usage;
@@ -155,6 +156,13 @@ impl Planner {
     pub fn finish(mut self, options: Options, source: UndoSource) -> Result<Plan, Refusal> {
         assert_eq!(self.unknown_table(), None);
         let range = self.range()?;
+        if let Some(text) = source.stale.as_ref().filter(|_| options.is_open_ended) {
+            return Err(Refusal::rejected(format!(
+                "This undo may be incomplete, because {} To undo only what is stored, add --until scn:{}.",
+                printable(text),
+                range.1
+            )));
+        }
         let tables = self.review_tables(&options);
         let changes = changes_by_name(&tables);
         let rows = changes.iter().map(TableChanges::rows).sum();
@@ -197,7 +205,7 @@ impl Planner {
         let row = Row::parse(line)?;
         let table = self.tables.get_mut(row.table)?;
         self.rows += 1;
-        table.count(&row, self.rows)?;
+        table.count(&row, line, self.rows)?;
         let token = |image| row.token(table.id, &table.logged.key, image);
         let old = token(Image::Old);
         let new = if row.changes_any(&table.logged.key) {

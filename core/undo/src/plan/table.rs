@@ -280,7 +280,8 @@ impl Table {
             ),
             (
                 !self.has_key() && self.usage.deletes > 0,
-                "there is no primary key, so a second run of the SQL would insert the rows again.",
+                "there is no primary key, so the SQL recognizes a second run only while the restored rows \
+                 are unchanged.",
             ),
             (
                 self.columns.iter().any(|column| column.role == Role::Added),

@@ -2,6 +2,7 @@
 
 use kingbus_base::fingerprint::Fingerprint;
 
+use super::removed_rows::RemovedRows;
 use crate::Operation;
 use crate::line::{LoggedTable, Row};
 
@@ -19,6 +20,8 @@ pub(crate) struct Usage {
     pub(crate) updated: Vec<bool>,
     /// Whether an update has set each column to NULL.
     nulled: Vec<bool>,
+    /// Empty for a table with a key.
+    pub(crate) removed: RemovedRows,
 }
 
 impl Usage {
@@ -42,15 +45,19 @@ impl Usage {
             span: None,
             updated: vec![false; width],
             nulled: vec![false; width],
+            removed: RemovedRows::default(),
         })
     }
 
     /// Returns `None` if the row does not fit the table.
-    pub(super) fn count(&mut self, row: &Row<'_>, ordinal: u64) -> Option<()> {
+    pub(super) fn count(&mut self, row: &Row<'_>, line: &[u8], ordinal: u64) -> Option<()> {
         if row.values.len() != self.updated.len() {
             return None;
         }
         self.span.get_or_insert((ordinal, ordinal)).1 = ordinal;
+        if self.logged.key.is_empty() {
+            self.removed.count(row, line);
+        }
         match row.operation {
             Operation::Insert => self.inserts += 1,
             Operation::Delete => self.deletes += 1,

@@ -5,8 +5,9 @@
 use kingbus_binlog::gtid::Gtid;
 use kingbus_rows::sql;
 
-use super::writer::Writer;
-use crate::line::Type;
+use super::change::Change;
+use super::writer::{Writer, join, text};
+use crate::line::{Image, Type};
 use crate::plan::table::Table;
 use crate::{Obstacle, Plan, facts, server};
 
@@ -32,11 +33,34 @@ pub(super) fn put(writer: &mut Writer, plan: &Plan) {
     }
 }
 
-/// For a script. `--apply` warns before it asks for confirmation.
-pub(super) fn put_warning(writer: &mut Writer, plan: &Plan) {
-    if !plan.options.ignores(Obstacle::OtherServer) {
-        let message = "This server is not the source. On a replica, the undo creates errant GTIDs";
-        writer.list_if(&format!("NOT ({})", is_source(plan)), "warning", message);
+/// For a script, which may be run twice. `--apply` finds an earlier run in the binlog.
+pub(super) fn put_repeats(writer: &mut Writer, plan: &Plan) {
+    if plan.options.ignores(Obstacle::Repeats) {
+        return;
+    }
+    for table in plan
+        .tables()
+        .filter(|table| !table.has_key() && table.usage.deletes > 0)
+    {
+        let lines = table.usage.removed.lines();
+        let changes = lines.filter_map(|line| Change::parse(plan, line));
+        let condition = text(|out| {
+            join(out, " AND ", changes, |out, change| {
+                out.push_str("EXISTS (SELECT 1");
+                change.put_from(out, Image::Old);
+                out.push(')');
+            })
+        });
+        if !condition.is_empty() {
+            let label = &table.label;
+            writer.fail_if(
+                &condition,
+                &format!(
+                    "{label} already has the rows to restore. Unless this undo has run before, add \
+                     --ignore repeats"
+                ),
+            );
+        }
     }
 }
 
@@ -83,13 +107,12 @@ fn put_transactions(writer: &mut Writer, plan: &Plan) {
             ),
             MESSAGE,
         );
-        // Unrelated servers with the same ID have the same GTIDs.
-        writer.fail_if(
-            &format!("@@global.server_id = {server_id} AND NOT ({is_source})"),
-            "This server has the server_id of the transactions to undo, but is not the source. Check the \
-             host. For a rehearsal on a copy, add --ignore other-server",
-        );
     }
+    writer.fail_if(
+        &format!("NOT ({})", is_source(plan)),
+        "This server is not the source. On a replica, the undo would create errant GTIDs. For a rehearsal \
+         on a copy, add --ignore other-server",
+    );
 }
 
 fn has_mariadb_gtid(variable: &str, prefix: &str, gtid: Gtid) -> String {

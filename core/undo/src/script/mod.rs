@@ -70,7 +70,7 @@ impl<'a> Script<'a> {
         }
         session::put_start(&mut script.writer, plan);
         script.put_guards();
-        guards::put_warning(&mut script.writer, plan);
+        guards::put_repeats(&mut script.writer, plan);
         script.put_marks(&[]);
         script
     }

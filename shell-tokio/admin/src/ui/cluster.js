@@ -103,13 +103,15 @@ export function address(server) {
  * @returns {State}
  */
 export function health(status) {
-  if (alertsOf(status).some((alert) => alert.urgency === 'critical')) return ['critical', 'Critical'];
-  if (alertsOf(status).some((alert) => alert.urgency === 'warning')) return ['warning', 'Warning'];
-  // Alerts are delayed by a few seconds.
-  if (status.leader === null) return ['warning', 'No leader'];
-  if (sourceOf(status).succession?.operation) return ['active', 'Changing source'];
+  const urgencies = alertsOf(status).map((alert) => alert.urgency);
+  // Alerts are delayed by a few seconds, but the answers are not.
   const levels = Object.values(status.answers).map((answer) => answer.level);
-  if (levels.includes('critical')) return ['critical', 'Critical'];
+  const isChanging = Boolean(sourceOf(status).succession?.operation);
+  if (urgencies.includes('critical')) return ['critical', 'Critical'];
+  if (levels.includes('critical') && !isChanging) return ['critical', 'Critical'];
+  if (urgencies.includes('warning')) return ['warning', 'Warning'];
+  if (status.leader === null) return ['warning', 'No leader'];
+  if (isChanging) return ['active', 'Changing source'];
   return levels.includes('warning') ? ['warning', 'Warning'] : ['ok', 'Healthy'];
 }
 

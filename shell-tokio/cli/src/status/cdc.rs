@@ -1,6 +1,6 @@
 //! Formats the lines about the schema history, the query server and the sinks.
 
-use kingbus_api::cdc::{QueryServerHealth, QueryServerStatus, SinkStatus};
+use kingbus_api::cdc::{QueryServerHealth, QueryServerStatus, SinkState, SinkStatus};
 use kingbus_api::schema::{NameOrigin, SchemaStatus};
 use kingbus_api::sink_tables::{SinkTable, TableState};
 use kingbus_base::text::printable;
@@ -82,6 +82,12 @@ pub(crate) fn query_server(server: &QueryServerStatus) -> String {
 
 /// Describes a sink in one line.
 pub(crate) fn sink(sink: &SinkStatus) -> String {
+    if sink.state == SinkState::Unknown {
+        return format!(
+            "{} to {}: unknown, because this node has no leader",
+            sink.name, sink.destination
+        );
+    }
     let node = sink
         .node
         .map(|id| format!(" on node {id}"))
@@ -90,7 +96,7 @@ pub(crate) fn sink(sink: &SinkStatus) -> String {
         "{} to {}: {}{node}, lag {}, {} records/s, tables {}",
         sink.name,
         sink.destination,
-        sink.state_text(),
+        sink.state,
         span(sink.report.lag_ms / 1_000),
         sink.report.records_per_s,
         summarize(&sink.tables, sink.tracks_tables)

@@ -13,7 +13,7 @@ use kingbus_log::state::catalog::SourceDefinition;
 use kingbus_log::state::failover_state::Server;
 use kingbus_platform::secret::Keys;
 use kingbus_platform::tasks::Tasks;
-use kingbus_server::{UpstreamLogin, password_probes};
+use kingbus_server::{UpstreamLogin, grants_select, password_probes};
 use kingbus_source::{Failure, Reply};
 use kingbus_sql_client::error::{SqlError, SqlFault};
 use kingbus_sql_client::logins::Logins;
@@ -100,6 +100,19 @@ impl QuerySession {
         let text = in_time(self.rows(EXECUTED)).await?.concat().concat();
         text.parse()
             .map_err(|error| unavailable(format!("its gtid_executed is malformed: {error}")))
+    }
+
+    /// Fails if the account is known to have no `SELECT` privilege.
+    pub async fn check_grants(&mut self) -> Result<(), Refusal> {
+        let Ok(grants) = in_time(self.rows("SHOW GRANTS")).await else {
+            return Ok(());
+        };
+        if grants_select(&grants.concat()) {
+            return Ok(());
+        }
+        Err(Refusal::rejected(
+            "The query server's account cannot read any table. Grant it SELECT on your databases.",
+        ))
     }
 
     /// Returns a warning if the account can read the server's passwords.

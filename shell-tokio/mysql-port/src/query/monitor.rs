@@ -58,7 +58,11 @@ async fn check(
         .ok_or_else(not_configured)?;
     let mut session = match kept.take().filter(|session| session.server == server) {
         Some(session) => session,
-        None => QuerySession::open(node, server, keys, &node.host.logins, None).await?,
+        None => {
+            let mut new = QuerySession::open(node, server, keys, &node.host.logins, None).await?;
+            new.check_grants().await?;
+            new
+        }
     };
     let executed = session.executed(node).await?;
     *kept = Some(session);

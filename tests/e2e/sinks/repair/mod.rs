@@ -14,12 +14,17 @@ use serde_json::Value;
 
 use super::avro::create_table_of_all_types;
 use super::brokers::{assert_has, password_option};
-use super::{UNLOGGED_CASCADES, compacted, remedy, run, wait_delivered, words};
+use super::{FULL_METADATA, UNLOGGED_CASCADES, compacted, remedy, run, wait_delivered, words};
 use crate::changes::types::FLAGS;
 
 /// Each of the 3 users has 10 orders, which a cascade deletes.
 fn shop(name: &str, version: Version) -> Stage {
-    let stage = Stage::start(name, 1, Versions::all(version), &[UNLOGGED_CASCADES]);
+    let stage = Stage::start(
+        name,
+        1,
+        Versions::all(version),
+        &[UNLOGGED_CASCADES, FULL_METADATA],
+    );
     if version.is_mariadb() {
         stage.run(&["GRANT SLAVE MONITOR ON *.* TO reader"]);
     }

@@ -42,15 +42,15 @@ function sinkTable(sinks) {
     ['Name', ({ name, destination }) => [
       h('a', { href: `#/sinks?name=${encodeURIComponent(name)}` }, name), h('div', {}, muted(destination)),
     ], 'name'],
-    ['State', ({ state, report, snapshot_error: snapshotError, tracks_tables: isKnown }) => [
-      stateBadge(state === 'starting' && !isKnown ? 'unknown' : state), ' ',
+    ['State', ({ state, report, snapshot_error: snapshotError }) => [
+      stateBadge(state), ' ',
       message(report.error ?? snapshotError ?? report.warning ?? ''),
     ], 'wide'],
     ['Tables', (sink) =>
       stateBadge(sink.tables?.at(-1)?.state ?? (sink.tracks_tables ? 'live' : 'unknown'))],
-    ['Lag', ({ lag_transactions: behind, report }) =>
+    ['Lag', ({ state, lag_transactions: behind, report }) => state !== 'unknown' &&
       [h('div', {}, count(behind, 'transaction')), muted(duration(report.lag_ms / 1000))], 'number'],
-    ['Records/s', ({ report }) => number(report.records_per_s), 'number'],
+    ['Records/s', ({ state, report }) => state !== 'unknown' && number(report.records_per_s), 'number'],
     ['Actions', ({ name, state }) => h('div', { class: 'summary' },
       state === 'paused' || state === 'stopped'
         ? button('Resume', () => resume(name))
@@ -84,7 +84,8 @@ function stateBadge(state) {
 
 /** @param {Schema<'SinkDetails'>} sink */
 function tableStates({ status: { name }, tables = [], warnings = [] }) {
-  const sorted = ['stale', 'reading', 'live'].flatMap((state) => tables.filter((row) => row.state === state));
+  const sorted = ['stale', 'reading', 'live', 'unknown']
+    .flatMap((state) => tables.filter((row) => row.state === state));
   const actions = h('div', { class: 'summary' },
     button('Repair', () => repair(name)), button('Acknowledge', () => acknowledge(name)));
   return panel('Tables', sorted[0]?.state === 'stale' ? actions : null,

@@ -1,5 +1,6 @@
 //! Serves row changes, and the features that are built on them.
 
+pub(crate) mod audit;
 pub(crate) mod avro;
 mod change_range;
 pub(crate) mod changes;

@@ -6,9 +6,9 @@ use kingbus_api::stream_position::StreamPosition;
 use kingbus_cdc_runtime::sinks::config_of;
 use kingbus_mysql::Observation;
 use kingbus_schema::SourceTraits;
-use kingbus_sink::risks::{self, Evidence};
+use kingbus_sink::risks::{self, Evidence, Risk};
 use kingbus_sink::worker::Assignment;
-use kingbus_sink::{Config, hidden, tables};
+use kingbus_sink::{Config, tables};
 
 use crate::Port;
 
@@ -21,7 +21,26 @@ pub(super) async fn load(port: &Port, name: &str) -> Result<(Box<Assignment>, Co
     Ok((stored, config))
 }
 
-/// Without a fresh observation of the source, its settings are those that the cluster has stored.
+/// Without an observation of the source, its variables are those from when ingest last connected.
+pub(super) async fn evidence(
+    port: &Port,
+    source: Option<&Observation>,
+) -> Result<Evidence, Refusal> {
+    let node = port.node().await?;
+    let catalog = node.applied_catalog().await?;
+    let stored = catalog.identity.unwrap_or_default().variables;
+    Ok(Evidence {
+        variables: source.map_or(&*stored, |seen| &seen.variables).clone(),
+        binlog_filters: source
+            .and_then(|seen| seen.binlog_filters.clone())
+            .unwrap_or_default(),
+        source: SourceTraits::of(&stored),
+        history: port.tracker.current(&node).await.unwrap_or_default(),
+        has_query_server: catalog.cdc.query_server.is_some(),
+    })
+}
+
+/// The source's settings are judged only with an observation, because `SET GLOBAL` outdates the stored ones.
 pub(crate) async fn describe(
     port: &Port,
     name: &str,
@@ -35,39 +54,21 @@ pub(crate) async fn describe(
         .into_iter()
         .find(|sink| sink.name == name)
         .ok_or_else(not_found)?;
-    let variables = catalog.identity.unwrap_or_default().variables;
     let selection = stored.selection(&config);
-    let history = port.tracker.current(&node).await.unwrap_or_default();
-    let unmatched = history
-        .as_ref()
-        .map(|history| risks::unmatched_patterns(&config, &selection, history));
-    let inherited = history
-        .as_ref()
-        .map(|history| risks::inherited_rules(&selection, history));
-    let relatives = history
-        .as_ref()
-        .map(|history| hidden::relatives_of_excluded(&selection, history));
-    let known = history
-        .map(|history| history.list(selection.clone(), selection, SourceTraits::of(&variables)));
-    let evidence = Evidence {
-        variables: source.map_or(&variables, |seen| &seen.variables),
-        binlog_filters: source
-            .and_then(|seen| seen.binlog_filters.as_deref())
-            .unwrap_or_default(),
-        tables: known.as_deref(),
-        unmatched: unmatched.unwrap_or_default(),
-        inherited: inherited.unwrap_or_default(),
-        relatives: relatives.unwrap_or_default(),
-        has_query_server: catalog.cdc.query_server.is_some(),
-    };
-    let warnings = risks::assess(&config, &evidence);
+    let mut evidence = evidence(port, source).await?;
+    if source.is_none() {
+        evidence.variables.clear();
+    }
+    let risks = risks::assess((&config, &selection), &evidence);
+    let history = evidence.history.as_ref();
+    let known = history.map(|history| history.list(selection.clone(), selection, evidence.source));
     let names = known
         .into_iter()
         .flatten()
         .map(|known| (known.database, known.table));
     Ok(SinkDetails {
-        tables: tables::list(&stored, names),
-        warnings,
+        tables: tables::as_known(tables::list(&stored, names), &status),
+        warnings: risks.into_iter().map(Risk::into_text).collect(),
         position: StreamPosition {
             progress: None,
             ..stored.position

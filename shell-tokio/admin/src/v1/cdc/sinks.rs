@@ -22,21 +22,24 @@ use kingbus_log::state::cdc::{CdcChange, Checkpoint, SinkChange, SinkDefinition}
 use kingbus_mysql::Observation;
 use kingbus_mysql_port::query::not_configured;
 use kingbus_platform::os;
-use kingbus_schema::{History, Selection, SourceTraits};
+use kingbus_schema::{Selection, SourceTraits};
 use kingbus_sink::needs::Needs;
 use kingbus_sink::worker::TICK_MS;
 use kingbus_sink::{
-    Config, LEASE_MS, TRANSIT_MS_MAX, check_name, hidden, initialize, merge, requests, unlogged,
+    Config, LEASE_MS, TRANSIT_MS_MAX, check_name, hidden, initialize, merge, requests, risks,
 };
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
-use super::sink_details::{describe, load};
+use super::sink_details::{describe, evidence, load};
 use super::{change_range, inspection};
 use crate::Port;
 use crate::server::connections::ConnectionSlot;
 use crate::server::errors::Failure;
 use crate::server::signature::JsonBody;
 use crate::v1::cluster::doctor::inspect_source;
+
+/// How long a new sink waits for the schema history of a source that has just been set.
+const HISTORY_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) async fn list(port: Port) -> Result<Json<Vec<SinkStatus>>, Response> {
     Ok(Json(port.status().await?.sinks))
@@ -61,7 +64,6 @@ pub(crate) async fn create(port: &Port, new: NewSink) -> Result<SinkDetails, Fai
         settings,
     } = new;
     check_name(&name)?;
-    let history = checked_history(port, &settings).await?;
     let mut settings = merge(&SinkSettings::default(), &settings)?;
     initialize(&mut settings);
     let generates = settings.url.is_some() && settings.secret.is_none();
@@ -70,9 +72,7 @@ pub(crate) async fn create(port: &Port, new: NewSink) -> Result<SinkDetails, Fai
     let streams = port.streams().await?;
     let position = resolve(&streams, after.as_deref().unwrap_or("latest")).await?;
     let start = checkpoint(&streams, position, snapshot.then_some(&config)).await?;
-    let source = inspect_source(port).await;
-    let filters = binlog_filters(source.as_ref());
-    unlogged::check(&config.stream.filter, filters, history.as_deref())?;
+    let source = check_risks(port, &config).await?;
     streams
         .node
         .change_cdc(CdcChange::AddSink(name.clone(), definition, start))
@@ -82,13 +82,38 @@ pub(crate) async fn create(port: &Port, new: NewSink) -> Result<SinkDetails, Fai
     Ok(details)
 }
 
-/// Fails if a new sink names a column that does not exist, or cannot start at this position.
+/// Fails if a new sink is unsafe. Returns what it has seen of the source.
+async fn check_risks(port: &Port, config: &Config) -> Result<Option<Observation>, Failure> {
+    let source = inspect_source(port).await;
+    let deadline = Instant::now() + HISTORY_TIMEOUT;
+    let mut known = evidence(port, source.as_ref()).await?;
+    while known.history.is_none() && risks::needs_history(config) && Instant::now() < deadline {
+        sleep(Duration::from_millis(TICK_MS)).await;
+        known = evidence(port, source.as_ref()).await?;
+    }
+    if let Some(history) = &known.history {
+        hidden::check_patterns(&config.settings, history)?;
+    }
+    let selection = config
+        .stream
+        .filter
+        .clone()
+        .for_source(known.source.folds_case);
+    risks::check((config, &selection), None, &known)?;
+    Ok(source)
+}
+
+/// Fails if a new sink would be refused, or cannot start at this position.
 pub(crate) async fn check_new(
     port: &Port,
+    name: &str,
     settings: &SinkSettings,
     after: Option<&str>,
 ) -> Result<(), Failure> {
-    checked_history(port, settings).await?;
+    let mut settings = merge(&SinkSettings::default(), settings)?;
+    initialize(&mut settings);
+    let (_, config) = define(port, name, settings).await?;
+    check_risks(port, &config).await?;
     let streams = port.streams().await?;
     let position = resolve(&streams, after.unwrap_or("latest")).await?;
     checkpoint(&streams, position, None).await?;
@@ -112,22 +137,27 @@ pub(crate) async fn plan_change(
 ) -> Result<CdcChange, Failure> {
     let (stored, old) = load(port, name).await?;
     let (definition, new) = define(port, name, merge(&old.settings, changed)?).await?;
-    let history = checked_history(port, changed).await?;
+    let source = inspect_source(port).await;
+    let evidence = evidence(port, source.as_ref()).await?;
+    let history = evidence.history.as_deref();
+    if let Some(history) = history {
+        hidden::check_patterns(changed, history)?;
+    }
     let reveal = changed.reveal.as_deref().unwrap_or_default();
     let selections = [&stored.selection(&old), &stored.selection(&new)];
-    hidden::check_edit(name, selections, reveal, history.as_deref())?;
-    if !selections[1].gained_over(selections[0]).is_empty() {
-        let source = inspect_source(port).await;
-        let filters = binlog_filters(source.as_ref());
-        unlogged::check(selections[1], filters, history.as_deref())?;
-    }
+    hidden::check_edit(name, selections, reveal, history)?;
+    risks::check(
+        (&new, selections[1]),
+        Some((&old, selections[0])),
+        &evidence,
+    )?;
     let update = requests::configure(
         &stored,
         &old,
         &new,
         definition,
         changed.tables.is_some() || changed.unset.iter().flatten().any(|name| name == "tables"),
-        history.as_deref(),
+        history,
     );
     Ok(CdcChange::UpdateSink(name.to_owned(), update))
 }
@@ -254,28 +284,6 @@ pub(crate) async fn define(
         settings.mask_key.get_or_insert_with(random_key);
     }
     Ok(sinks::define(name, settings, &port.keys).await?)
-}
-
-/// Returns the schema history, once the names in new patterns have been checked against it.
-async fn checked_history(
-    port: &Port,
-    changed: &SinkSettings,
-) -> Result<Option<Arc<History>>, Failure> {
-    let history = port
-        .tracker
-        .current(&*port.node().await?)
-        .await
-        .unwrap_or_default();
-    if let Some(history) = &history {
-        hidden::check_patterns(changed, history)?;
-    }
-    Ok(history)
-}
-
-fn binlog_filters(source: Option<&Observation>) -> &str {
-    source
-        .and_then(|seen| seen.binlog_filters.as_deref())
-        .unwrap_or_default()
 }
 
 async fn require_query_server(port: &Port) -> Result<(), Refusal> {

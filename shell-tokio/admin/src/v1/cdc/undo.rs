@@ -48,6 +48,7 @@ pub(crate) async fn sql(
         time_zone: query.time_zone.clone(),
         exempt_columns: list("exempt_columns", &query.exempt_columns, ',')?,
         commits_each_change: false,
+        is_open_ended: query.is_open_ended(),
     };
     let reserve = |bytes| {
         caller

@@ -110,10 +110,19 @@ async fn file_names(port: &Port) -> Option<Vec<String>> {
 
 /// Returns the source's current settings, if it responds quickly.
 pub(crate) async fn inspect_source(port: &Port) -> Option<Observation> {
+    inspect_source_with(port, Logins::default()).await
+}
+
+/// A repeated inspection must share the backoff after a failed login, or it could lock the account.
+pub(crate) async fn inspect_source_with(port: &Port, logins: Logins) -> Option<Observation> {
     const TIMEOUT: Duration = Duration::from_secs(2);
     let source = port.catalog().await.ok()?.source?;
     let config = port.config.borrow().clone();
-    timeout(TIMEOUT, inspect(&identity(port), &config, &source))
+    let identity = Identity {
+        logins,
+        ..identity(port)
+    };
+    timeout(TIMEOUT, inspect(&identity, &config, &source))
         .await
         .ok()?
         .ok()

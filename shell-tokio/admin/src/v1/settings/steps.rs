@@ -74,7 +74,7 @@ impl Executor {
                     self.check_tls(definition)?;
                 }
                 if self.has_source && !self.force {
-                    return Ok(query_server::test_login(port, server).await?);
+                    return Ok(query_server::test_login(port, server, false).await?);
                 }
             }
             Step::AddSink {
@@ -82,7 +82,7 @@ impl Executor {
             } => {
                 sinks::define(port, &self.name, settings.clone()).await?;
                 if self.has_source {
-                    sinks::check_new(port, settings, after.as_deref()).await?;
+                    sinks::check_new(port, &self.name, settings, after.as_deref()).await?;
                 }
             }
             Step::ChangeSink(changed) => drop(sinks::plan_change(port, &self.name, changed).await?),

@@ -1,7 +1,7 @@
 //! Describes sinks and their tables for people.
 
 use kingbus_admin_api::cdc::SinkDetails;
-use kingbus_api::cdc::SinkStatus;
+use kingbus_api::cdc::{SinkState, SinkStatus};
 use kingbus_api::sink_settings::SinkSettings;
 use kingbus_api::sink_tables::{SinkTable, StaleReason, TableState};
 use kingbus_base::text::printable;
@@ -15,13 +15,17 @@ const TABLES_SHOWN_MAX: usize = 50;
 
 pub(super) fn list(all: Vec<SinkStatus>) -> String {
     let rows = all.into_iter().map(|sink| {
+        let reported = |text: String| match sink.state {
+            SinkState::Unknown => "?".to_owned(),
+            _ => text,
+        };
         [
             sink.name.clone(),
             sink.destination.clone(),
-            sink.state_text().to_owned(),
+            sink.state.to_string(),
             sink.node.map(|id| id.to_string()).unwrap_or_default(),
-            span(sink.report.lag_ms / 1_000),
-            sink.report.records_per_s.to_string(),
+            reported(span(sink.report.lag_ms / 1_000)),
+            reported(sink.report.records_per_s.to_string()),
             summarize(&sink.tables, sink.tracks_tables).to_owned(),
             sink.report
                 .error
@@ -149,7 +153,10 @@ fn table_states(mut tables: Vec<SinkTable>) -> String {
         text += &format!(
             "  and {} more ({}), which --json shows\n",
             rest.len(),
-            summarize(rest, true)
+            summarize(
+                rest,
+                rest.iter().all(|table| table.state != TableState::Unknown)
+            )
         );
     }
     text

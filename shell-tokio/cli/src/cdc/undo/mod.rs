@@ -34,7 +34,6 @@ use crate::servers::login_args::LoginArgs;
 use crate::servers::server_at;
 use crate::terminal::confirm::ConfirmArgs;
 use crate::terminal::progress;
-use crate::terminal::warning::Warning;
 
 const USER_HELP: &str = "An account with SELECT, INSERT, UPDATE, DELETE and TRIGGER on the tables";
 const PASSWORD_HELP: &str = "File with that account's password [default: KINGBUS_UNDO_PASSWORD, \
@@ -162,17 +161,6 @@ impl UndoArgs {
         }
         let host = self.server.host.as_deref().unwrap_or_default();
         let mut summary = plan.summary.clone();
-        if plan
-            .source
-            .server
-            .as_ref()
-            .is_some_and(|source| *source != target.identity)
-        {
-            let warning = Warning::Advice(format!(
-                "{host} is not this stream's source. On a replica, the undo creates errant GTIDs."
-            ));
-            summary += &format!("{warning}\n");
-        }
         // A run that has committed anything would take its own rows for conflicts.
         let has_begun = saved.as_ref().is_some_and(Journal::has_progress);
         if self.server.confirm.is_dry_run() && !has_begun {
@@ -239,6 +227,7 @@ impl UndoArgs {
             time_zone: self.time_zone.clone(),
             exempt_columns: self.exempt_columns.clone(),
             commits_each_change: self.server.batch_size.get() == 1,
+            is_open_ended: self.query(range).is_open_ended(),
         };
         let plan = planner.finish(options, source)?;
         if let Some(mut order) = CascadeOrder::new(&plan) {
