@@ -14,11 +14,15 @@ pub const GENERAL: &[&str] = &[
     "An alert is raised for a server that sends no CA, a node without an admin token, a bucket without a \
      key, and an encrypted source without disk_encrypted = true. A new one of each is refused.",
     "`source prepare` needs --replica for each replica. `replicas attach` and `detach` need --replication-ca \
-     for a replica that verifies its source.",
+     for a replica that verifies its source, and such a candidate cannot catch up from a node until then.",
     "A sink stops, and a reader token is refused, if an exclusion or a column rule names something that does \
      not exist. Check `kingbus sinks show`, and the server log for `a token names`.",
     "Exclusions and column rules also cover copies and other names. A sink stops at a table that was renamed \
      or copied from an excluded one, until its --tables name that table.",
+    "A new sink with unsafe settings, such as column rules without binlog_row_metadata = FULL, is refused. A \
+     running one raises an alert.",
+    "`undo` needs --ignore other-server on any server but the source. `source enable-semi-sync` needs a \
+     retention limit, and `streams add` refuses the name of a deleted stream.",
     "`changes --consumer` needs --save if its output is a pipe. A stream of only rows stops at a \
      statement-format write.",
     "A command whose result is incomplete exits with 3, as `backups create` does after rounding FLOAT \

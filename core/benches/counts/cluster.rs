@@ -9,7 +9,7 @@ use kingbus_base::types::{Epoch, Index, NodeId, Slice, Span};
 use kingbus_binlog::gtid::{GtidSet, Uuid};
 use kingbus_log::Recovered;
 use kingbus_log::members::{Member, Members};
-use kingbus_log::state::catalog::{SourceDefinition, Start};
+use kingbus_log::state::catalog::{SemiSync, SourceDefinition, Start};
 use kingbus_log::state::index::{BinlogFile, IndexOp};
 use kingbus_node::envelope::Envelope;
 use kingbus_node::io::{
@@ -85,7 +85,7 @@ impl Cluster {
             user: "repl".to_owned(),
             password: Sealed(vec![1, 2, 3]),
             start: Start::Earliest,
-            semi_sync: true,
+            semi_sync: SemiSync::On,
             compression: Default::default(),
             encryption: Default::default(),
         });

@@ -7,6 +7,7 @@ use kingbus_api::status::Status;
 use kingbus_api::stream_position::{Progress, StreamPosition};
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_binlog::scn::Scn;
+use kingbus_schema::Selection;
 
 use crate::StreamOptions;
 use crate::options::SnapshotOptions;
@@ -127,6 +128,31 @@ impl Resumption<'_> {
             starts_snapshot,
             ends: is_until_latest && !may_read,
         })
+    }
+}
+
+/// Fails if a consumer resumes with a snapshot of more tables than it has had. `covered` has the patterns of
+/// its full snapshot, followed by those of its later requests.
+pub fn check_snapshot_covers<'a>(
+    wanted: &Selection,
+    consumer: &str,
+    covered: impl Iterator<Item = &'a String>,
+    folds_case: Option<bool>,
+) -> Result<(), Refusal> {
+    let mut selections = covered.map(|patterns| patterns.parse::<Selection>().unwrap_or_default());
+    let mut all = selections.next().unwrap_or_default();
+    selections.for_each(|selection| all.widen(selection));
+    let missing = wanted
+        .clone()
+        .for_source(folds_case)
+        .gained_over(&all.for_source(folds_case));
+    match missing.first() {
+        Some(tables) => Err(Refusal::rejected(format!(
+            "The snapshot of consumer {consumer} did not cover all of {tables}, and is not repeated. Add those \
+             tables with `kingbus consumers snapshot {consumer} --tables`, or leave out --snapshot to get only \
+             their changes."
+        ))),
+        None => Ok(()),
     }
 }
 
@@ -258,6 +284,24 @@ mod tests {
                 ..StreamPosition::after(Scn(5))
             }),
             ..Resumption::default()
+        }
+    }
+
+    #[test]
+    fn resumed_snapshot_covers_no_table_that_was_added_since() {
+        for (wanted, covered, is_covered) in [
+            ("shop.orders", "shop.*", true),
+            ("crm.*", "", true),
+            ("shop.*,crm.*", "shop.*", false),
+            ("shop.*,crm.*", "shop.* crm.*", true),
+            ("shop.*", "shop.*,!shop.log", false),
+            ("shop.*", "shop.*,!shop.log shop.log", true),
+            ("", "shop.*", false),
+        ] {
+            let patterns = Vec::from_iter(covered.split(' ').map(str::to_owned));
+            let result =
+                check_snapshot_covers(&wanted.parse().expect("valid"), "c", patterns.iter(), None);
+            assert_eq!(result.is_ok(), is_covered, "{wanted} after {covered}");
         }
     }
 

@@ -327,7 +327,7 @@ impl<'a> Topology<'a> {
         let uses_it = self
             .view
             .definition(server)
-            .is_some_and(|one| one.semi_sync);
+            .is_some_and(|one| one.semi_sync.is_on());
         self.view
             .intents
             .source

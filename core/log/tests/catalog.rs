@@ -6,7 +6,7 @@ use kingbus_base::types::{Index, SegmentId, Span};
 use kingbus_base::version::Version;
 use kingbus_binlog::gtid::Uuid;
 use kingbus_log::state::applied::Applied;
-use kingbus_log::state::catalog::{Command, Identity, SourceDefinition, Start};
+use kingbus_log::state::catalog::{Command, Identity, SemiSync, SourceDefinition, Start};
 use kingbus_log::state::consumers::{CONSUMERS_MAX, Consumer, ConsumerChange};
 use kingbus_log::state::failover_state::{CANDIDATES_MAX, Candidate, FailoverChange, Switch};
 use kingbus_log::state::meta::Meta;
@@ -50,7 +50,7 @@ fn server(host: &str, port: u16) -> SourceDefinition {
         user: String::new(),
         password: Sealed(Vec::new()),
         start: Start::Earliest,
-        semi_sync: true,
+        semi_sync: SemiSync::On,
         compression: Default::default(),
         encryption: Default::default(),
     }
@@ -247,7 +247,7 @@ fn semi_sync_is_expected_until_the_source_is_removed_or_not_acknowledged() {
         definition,
     };
     let asynchronous = SourceDefinition {
-        semi_sync: false,
+        semi_sync: SemiSync::Off,
         ..server("db", 1)
     };
     for (next, is_expected) in [

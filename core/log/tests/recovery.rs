@@ -8,7 +8,7 @@ use kingbus_base::sealed::Sealed;
 use kingbus_base::types::{Index, SegmentId, Span, Term};
 use kingbus_base::version::Version;
 use kingbus_binlog::gtid::Uuid;
-use kingbus_log::state::catalog::{Command, SourceDefinition, Start};
+use kingbus_log::state::catalog::{Command, SemiSync, SourceDefinition, Start};
 use kingbus_log::state::index::{Checkpoint, IndexOp, Row};
 use kingbus_log::{
     Bookmarks, HardState, Layout, RECORD_HEADER_LEN, Recovered, Recovery, SegmentStart, Writer,
@@ -35,7 +35,7 @@ fn entry(term: u64, index: u64, filler: usize) -> Entry {
         user: String::new(),
         password: Sealed(vec![0; filler]),
         start: Start::Earliest,
-        semi_sync: false,
+        semi_sync: SemiSync::Off,
         compression: Default::default(),
         encryption: Default::default(),
     });

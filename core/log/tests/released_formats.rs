@@ -17,7 +17,9 @@ use kingbus_log::chunk::Part;
 use kingbus_log::members::{Member, Members, Reconfiguration, Role};
 use kingbus_log::state::applied::{Applied, Open};
 use kingbus_log::state::base::Base;
-use kingbus_log::state::catalog::{Catalog, Command, Identity, Refusal, SourceDefinition, Start};
+use kingbus_log::state::catalog::{
+    Catalog, Command, Identity, Refusal, SemiSync, SourceDefinition, Start,
+};
 use kingbus_log::state::failover_state::{FailoverChange, Policy, Server};
 use kingbus_log::state::index::{BinlogFile, Checkpoint, ChunkRow, Content, Row};
 use kingbus_log::state::intents::{
@@ -123,7 +125,7 @@ pub(crate) fn definition() -> SourceDefinition {
         user: "repl".into(),
         password: Sealed(vec![1, 2, 250]),
         start: Start::After(set("A:1-4")),
-        semi_sync: true,
+        semi_sync: SemiSync::On,
         compression: Default::default(),
         encryption: Encryption::v1_default(),
     }

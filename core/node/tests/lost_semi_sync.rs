@@ -1,7 +1,7 @@
 //! Tests how long the cluster remembers that its source is meant to use semi-sync.
 
 use kingbus_fixtures::binlog::UUID;
-use kingbus_log::state::catalog::Start;
+use kingbus_log::state::catalog::{SemiSync, Start};
 use kingbus_log::state::failover_state::{Candidate, FailoverChange};
 use kingbus_node::io::{AdminInput, Input};
 
@@ -53,7 +53,7 @@ fn loss_of_semi_sync_outlasts_a_new_source_but_not_the_choice_to_do_without() {
     };
     assert!(reports_after(|_| {}));
     assert!(reports_after(|source| source.port += 1));
-    assert!(!reports_after(|source| source.semi_sync = false));
+    assert!(!reports_after(|source| source.semi_sync = SemiSync::Off));
     assert!(!reports_after(|_| {}));
 }
 
@@ -81,9 +81,9 @@ fn first_candidate_does_not_hide_an_earlier_loss_of_semi_sync() {
 fn first_connection_leaves_acknowledgements_to_a_standby_that_stays() {
     for (stays, acknowledges) in [(true, false), (false, true)] {
         let mut stage = Stage::start(UUID);
-        stage.configure(|source| source.semi_sync = false);
+        stage.configure(|source| source.semi_sync = SemiSync::Off);
         stage.has_standby = true;
-        stage.configure(|source| source.set_defers_to_standby(true));
+        stage.configure(|source| source.semi_sync = SemiSync::UnlessStandby);
         assert_eq!(stage.dump, None);
 
         // Otherwise it was a closed connection of kingbus.
@@ -98,10 +98,7 @@ fn first_connection_leaves_acknowledgements_to_a_standby_that_stays() {
                 .source
                 .as_ref()
                 .expect("a source");
-            assert_eq!(
-                (source.semi_sync, source.defers_to_standby()),
-                (acknowledges, false)
-            );
+            assert_eq!(source.semi_sync, acknowledges.into());
         }
     }
 }

@@ -11,7 +11,7 @@ use kingbus_log::Recovered;
 use kingbus_log::chunk::Part as ChunkPart;
 use kingbus_log::members::{Member, MemberChange, Members};
 use kingbus_log::state::applied::Applied;
-use kingbus_log::state::catalog::{SourceDefinition, Start};
+use kingbus_log::state::catalog::{SemiSync, SourceDefinition, Start};
 use kingbus_log::state::index::{BinlogFile, Checkpoint, ChunkRow, Content, Row};
 use kingbus_node::envelope::Envelope;
 use kingbus_node::io::{AdminInput, DiskInput, Input, PeerInput, ReplicaInput, SourceInput};
@@ -140,7 +140,7 @@ fn every_input() -> Vec<Input> {
         user: "repl".to_owned(),
         password: Sealed(vec![1, 2, 3]),
         start: Start::After(set("8bc176b8-e510-11f1-b9c4-02fc00000001:1-3")),
-        semi_sync: true,
+        semi_sync: SemiSync::On,
         compression: Default::default(),
         encryption: Default::default(),
     };

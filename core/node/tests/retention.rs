@@ -11,7 +11,7 @@ use kingbus_binlog::gtid::{GtidSet, Tsid, Uuid};
 use kingbus_log::Recovered;
 use kingbus_log::members::{Member, Members};
 use kingbus_log::state::applied::Applied;
-use kingbus_log::state::catalog::{SourceDefinition, Start};
+use kingbus_log::state::catalog::{SemiSync, SourceDefinition, Start};
 use kingbus_log::state::consumers::{Consumer, ConsumerChange};
 use kingbus_log::state::index::{BinlogFile, Checkpoint};
 use kingbus_log::state::schemas::{NO_HISTORY, NewSchemas};
@@ -244,7 +244,7 @@ fn long_entry() -> Input {
             user: "repl".to_owned(),
             password: Sealed(Vec::new()),
             start: Start::Now,
-            semi_sync: true,
+            semi_sync: SemiSync::On,
             compression: Default::default(),
             encryption: Default::default(),
         }),

@@ -6,7 +6,7 @@ use kingbus_api::facts::SourceFacts;
 use kingbus_base::types::Epoch;
 use kingbus_binlog::gtid::Uuid;
 use kingbus_fixtures::binlog::UUID;
-use kingbus_log::state::catalog::{SourceDefinition, Start};
+use kingbus_log::state::catalog::{SemiSync, SourceDefinition, Start};
 use kingbus_node::io::{
     AdminInput, Input, SourceEffect, SourceInput, SpareId, SpareOrder, SpareReport,
 };
@@ -225,7 +225,7 @@ fn spares_survive_a_new_password_but_not_stricter_tls() {
 #[test]
 fn source_that_kingbus_does_not_acknowledge_gets_no_spares() {
     let mut stage = Stage::start(UUID);
-    stage.configure(|source| source.semi_sync = false);
+    stage.configure(|source| source.semi_sync = SemiSync::Off);
     assert!(stage.spares.is_empty());
 }
 

@@ -2,6 +2,7 @@
 
 use kingbus_api::retention::Limits;
 use kingbus_base::sealed::Sealed;
+use kingbus_log::state::catalog::SemiSync;
 use kingbus_log::state::failover_state::{Candidate, FailoverChange, Server};
 use kingbus_log::state::streams;
 use kingbus_protocol::auth::Password;
@@ -414,7 +415,6 @@ fn file_without_semi_sync_never_asks_for_acknowledgements() {
     let mut stream = configured();
     let source = stream.catalog.source.as_mut().expect("a source");
     assert!(source.defers_to_standby());
-    source.semi_sync = false;
-    source.set_defers_to_standby(false);
+    source.semi_sync = SemiSync::Off;
     assert!(stream.plan(&pruning(SETUP)).changes.is_empty());
 }

@@ -79,7 +79,7 @@ pub fn edits(section: &SourceDefinition, has_ssl_mode: bool, edited: &[Setting])
             Setting::User => named.user = Some(section.user.clone()),
             Setting::Password => named.password = Some(section.password.clone()),
             Setting::Start => named.start = Some(section.start.clone()),
-            Setting::SemiSync => named.semi_sync = Some(section.semi_sync),
+            Setting::SemiSync => named.semi_sync = Some(section.semi_sync.is_on()),
             Setting::Compression => {
                 named.compression_algorithms = Some(section.compression.algorithms.to_string());
                 named.zstd_compression_level = Some(section.compression.zstd_level);

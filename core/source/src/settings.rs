@@ -2,7 +2,7 @@
 //! the result. A setting that is not named keeps its value, and TLS is weakened only by name.
 
 use kingbus_base::sealed::Sealed;
-use kingbus_log::state::catalog::{Catalog, SourceDefinition, SourceUpdate, Start};
+use kingbus_log::state::catalog::{Catalog, SemiSync, SourceDefinition, SourceUpdate, Start};
 use kingbus_log::state::failover_state::Server;
 use kingbus_protocol::compression::CompressionSettings;
 use kingbus_protocol::encryption::{Encryption, PublicKey, SslMode};
@@ -67,7 +67,8 @@ impl NamedSettings {
             start: (self.start.or(kept.map(|one| one.start.clone()))).unwrap_or(Start::Earliest),
             semi_sync: self
                 .semi_sync
-                .unwrap_or(stored.is_none_or(|one| one.semi_sync)),
+                .unwrap_or(stored.is_none_or(|one| one.semi_sync.is_on()))
+                .into(),
             compression: CompressionSettings::of_settings(Some(&algorithms), level)?,
             encryption,
         })
@@ -146,7 +147,9 @@ impl SourceChange {
         let is_new =
             catalog.source.as_ref().map(SourceDefinition::server) != Some(definition.server());
         let was_undecided = (catalog.source.iter()).any(SourceDefinition::defers_to_standby);
-        definition.set_defers_to_standby(!names_semi_sync && (is_new || was_undecided));
+        if definition.semi_sync.is_on() && !names_semi_sync && (is_new || was_undecided) {
+            definition.semi_sync = SemiSync::UnlessStandby;
+        }
         // Accounts are replicated, so a new password is also the candidates'.
         let before = catalog.source.as_ref().filter(|before| {
             (before.server(), &before.user) == (definition.server(), &definition.user)
@@ -215,8 +218,7 @@ mod tests {
         assert!(!unasked(db1.clone(), stored.clone()));
 
         let mut undecided = stored.expect("valid");
-        undecided.set_defers_to_standby(true);
-        assert_eq!(undecided.compression.algorithms.to_string(), "uncompressed");
+        undecided.semi_sync = SemiSync::UnlessStandby;
         assert!(unasked(db1, Some(undecided)));
     }
 
@@ -266,7 +268,7 @@ mod tests {
         };
         let same = replace("db1");
         assert_eq!(same.encryption, verified().encryption);
-        assert!(!same.semi_sync && same.compression == CompressionSettings::default());
+        assert!(!same.semi_sync.is_on() && same.compression == CompressionSettings::default());
         let inherited = Encryption {
             public_key: PublicKey::None,
             ..verified().encryption

@@ -4,7 +4,7 @@ use kingbus_base::sealed::Sealed;
 use kingbus_base::types::StreamId;
 use kingbus_base::version::Version;
 use kingbus_log::state::applied::Applied;
-use kingbus_log::state::catalog::{Identity, SourceDefinition, Start};
+use kingbus_log::state::catalog::{Identity, SemiSync, SourceDefinition, Start};
 use kingbus_log::state::failover_state::{Candidate, Server};
 use kingbus_log::state::verification::{CaKey, ServerCa};
 use kingbus_protocol::auth::{self, Plugin};
@@ -26,7 +26,7 @@ fn definition(host: &str) -> SourceDefinition {
         user: String::new(),
         password: Sealed(Vec::new()),
         start: Start::Earliest,
-        semi_sync: true,
+        semi_sync: SemiSync::On,
         compression: Default::default(),
         encryption: Default::default(),
     }

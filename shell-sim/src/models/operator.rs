@@ -115,7 +115,7 @@ pub fn server(host: String, settings: &Settings) -> SourceDefinition {
         user: "repl".to_owned(),
         password: Sealed(Vec::new()),
         start: Start::Earliest,
-        semi_sync: settings.clients > 0,
+        semi_sync: (settings.clients > 0).into(),
         compression: Default::default(),
         encryption: Default::default(),
     }

@@ -153,9 +153,6 @@ pub struct NewQueryServer {
     pub public_key: Option<String>,
     /// Whether to accept any RSA key or certificate, so that an impostor can obtain the password.
     pub get_public_key: Option<bool>,
-    /// Accept an account that can read the passwords in the `mysql` database.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub allow_password_access: Option<bool>,
 }
 
 /// Confirms a new query server.

@@ -12,7 +12,7 @@ use kingbus_base::version::Version;
 use kingbus_binlog::gtid::Uuid;
 use kingbus_ingest::{Connector, Identity};
 use kingbus_log::members::{Member, Members};
-use kingbus_log::state::catalog::{SourceDefinition, Start};
+use kingbus_log::state::catalog::{SemiSync, SourceDefinition, Start};
 use kingbus_mysql_port::Registry;
 use kingbus_node::config::{
     CHECKPOINT_BYTES_DEFAULT, LONG_BODY_BYTES_DEFAULT, RECENT_ROWS_MAX_DEFAULT,
@@ -108,7 +108,7 @@ fn run(data: &Path, sources: &[&str]) -> Box<Status> {
                 user: "u".to_owned(),
                 password: keys.seal(&Secret::new("p")),
                 start: Start::Earliest,
-                semi_sync: false,
+                semi_sync: SemiSync::Off,
                 compression: Default::default(),
                 encryption: Default::default(),
             };

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kingbus_api::refusal::Refusal;
-use kingbus_log::state::catalog::SourceDefinition;
+use kingbus_log::state::catalog::{SemiSync, SourceDefinition};
 use kingbus_node::io::Event;
 use kingbus_platform::config::Source;
 use kingbus_platform::secret::{Keys, Secret};
@@ -81,7 +81,9 @@ pub fn definition(source: &Source, keys: &Keys) -> SourceDefinition {
         user: source.user.clone(),
         password: keys.seal(&source.password),
         start: source.start.clone(),
-        semi_sync: source.semi_sync.unwrap_or(true),
+        semi_sync: source
+            .semi_sync
+            .map_or(SemiSync::UnlessStandby, SemiSync::from),
         compression: source.compression.clone(),
         encryption: source
             .tls
@@ -145,12 +147,11 @@ impl ConfiguredSource {
 
     /// Stores the section. For the current source, only what was edited overrides the stored settings.
     async fn apply(&self, changed: &[Setting]) -> Result<(), Refusal> {
-        let (catalog, mut definition) = (
+        let (catalog, definition) = (
             self.requests.catalog().await?,
             definition(&self.source, &self.keys),
         );
         if catalog.source.as_ref().map(SourceDefinition::server) != Some(definition.server()) {
-            definition.set_defers_to_standby(self.source.semi_sync.is_none());
             return self.requests.set_source(Some(definition)).await;
         }
         let mut edits = configured::edits(&definition, self.source.tls.mode.is_some(), changed);

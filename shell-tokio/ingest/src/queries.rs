@@ -4,7 +4,7 @@ use kingbus_api::facts::SourceFacts;
 use kingbus_base::types::Epoch;
 use kingbus_binlog::Flavor;
 use kingbus_binlog::gtid::{GtidSet, Uuid};
-use kingbus_log::state::catalog::SourceDefinition;
+use kingbus_log::state::catalog::{SemiSync, SourceDefinition};
 use kingbus_platform::os;
 use kingbus_platform::secret::Keys;
 use kingbus_platform::tls::Stream;
@@ -43,7 +43,7 @@ pub(crate) async fn fetch_facts(
 ) -> Result<SourceFacts, Failure> {
     // This connection receives nothing that could be acknowledged.
     let definition = SourceDefinition {
-        semi_sync: false,
+        semi_sync: SemiSync::Off,
         ..definition.clone()
     };
     let fetched = timeout(
@@ -179,7 +179,7 @@ pub async fn test_connection(
         let facts = ask(Epoch(0), identity, source, FollowUp::Quit).await?;
         // The source must not wait for acknowledgements from this connection.
         let source = SourceDefinition {
-            semi_sync: false,
+            semi_sync: SemiSync::Off,
             ..source.clone()
         };
         ask(Epoch(0), identity, &source, FollowUp::Dump).await?;

@@ -348,7 +348,7 @@ pub fn login_settings(server: &SourceDefinition, keys: &Keys) -> Result<Settings
         port: 0,
         heartbeat_ms: 0,
         timeout_ms: 0,
-        semi_sync: server.semi_sync,
+        semi_sync: server.semi_sync.is_on(),
         looks_for_standby: server.defers_to_standby(),
         compression: server.compression.clone(),
         ssl_mode: server.encryption.mode,

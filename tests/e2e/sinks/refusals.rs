@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::fs;
 
-use kingbus_harness::cdc::Stage;
+use kingbus_harness::cdc::{self, Stage};
 use kingbus_harness::matrix::Versions;
 use kingbus_harness::mysqld::Version;
 use serde_json::json;
@@ -116,17 +116,11 @@ fn tables_stay_stale_while_the_source_does_not_log_them() {
 }
 
 #[test]
-fn query_servers_account_must_read_tables_but_no_passwords() {
+fn query_server_is_healthy_only_if_its_account_can_read_a_table() {
     let (stage, _) = shop("query-server-grants");
     let node = stage.node();
-    let file = node.config().with_extension("password");
-    let set = format!(
-        "query-server set --source --user reader --password-file {}",
-        file.display()
-    );
-    node.refuses(&words(&set), "--allow-password-access");
     stage.run(&["REVOKE SELECT ON *.* FROM reader"]);
-    node.refuses(&words(&set), "cannot read any table");
+    cdc::set_query_server(node, &["--source"]);
     node.wait_output(&["query-server"], "cannot read any table");
     stage.run(&[
         "CREATE ROLE reports",
@@ -134,6 +128,5 @@ fn query_servers_account_must_read_tables_but_no_passwords() {
         "GRANT reports TO reader",
         "SET DEFAULT ROLE reports TO reader",
     ]);
-    run(&stage, &set);
     node.wait_output(&["query-server"], "healthy");
 }

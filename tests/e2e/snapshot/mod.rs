@@ -221,6 +221,22 @@ fn consumer_adds_and_rereads_tables_and_follows_ddl() {
         [""; 0]
     );
 
+    let full = [
+        "changes",
+        "--consumer=d",
+        "--save",
+        "--until=latest",
+        "--snapshot",
+    ];
+    node.succeeds(&[&full[..], &["--tables=k.n"]].concat());
+    let wider = [&full[..], &["--tables=k.n,k.bytes"]].concat();
+    node.refuses(&wider, "did not cover all of k.bytes");
+    node.succeeds(&["consumers", "snapshot", "d", "--tables", "k.bytes"]);
+    assert!(
+        node.succeeds(&wider)
+            .contains(r#""table":"bytes","op":"read""#)
+    );
+
     node.succeeds(&["consumers", "snapshot", "c", "--tables", "k.n"]);
     let resume = ["changes", "--consumer=c", "--save", "--until=latest"];
     node.refuses(&["changes", "--consumer=c"], "A pipe cannot confirm");

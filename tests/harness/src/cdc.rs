@@ -141,7 +141,6 @@ pub fn set_query_server(node: &Node, server: &[&str]) -> String {
             &[
                 "query-server",
                 "set",
-                "--allow-password-access",
                 "--user",
                 READER,
                 "--password-file",

@@ -84,7 +84,7 @@ impl Planner<'_> {
         let uses_semi_sync = self
             .view
             .definition(source)
-            .is_some_and(|one| one.semi_sync);
+            .is_some_and(|one| one.semi_sync.is_on());
         // A single semi-sync client proves nothing unless it is known to be kingbus.
         let asked_at = self.watch(source).and_then(|watch| watch.asked_at);
         let is_ours = self

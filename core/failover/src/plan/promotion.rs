@@ -215,7 +215,7 @@ impl Planner<'_> {
         if self
             .view
             .definition(source)
-            .is_some_and(|one| !one.semi_sync)
+            .is_some_and(|one| !one.semi_sync.is_on())
             && promotion.origin.is_some()
         {
             actions.extend(unblock_applier(seen));

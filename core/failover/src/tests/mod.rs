@@ -15,7 +15,7 @@ use kingbus_base::sealed::Sealed;
 use kingbus_base::types::Tick;
 use kingbus_binlog::gtid::{GtidSet, Uuid};
 use kingbus_log::state::applied::Applied;
-use kingbus_log::state::catalog::{Identity, SourceDefinition, Start};
+use kingbus_log::state::catalog::{Identity, SemiSync, SourceDefinition, Start};
 use kingbus_log::state::failover_state::{Candidate, Server};
 use kingbus_log::state::intents::{Demoted, Intents};
 use kingbus_mysql::{Channel, ObjectName, Observation, VisitResult};
@@ -248,7 +248,7 @@ fn definition(id: u8) -> SourceDefinition {
         user: "kingbus".to_owned(),
         password: Sealed(Vec::new()),
         start: Start::Earliest,
-        semi_sync: true,
+        semi_sync: SemiSync::On,
         compression: Default::default(),
         encryption: Default::default(),
     }

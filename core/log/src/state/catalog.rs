@@ -48,27 +48,39 @@ pub struct SourceDefinition {
     pub password: Sealed,
     /// Where to start replicating. Used only once.
     pub start: Start,
-    /// Whether to use semi-sync if the source supports it.
-    pub semi_sync: bool,
+    pub semi_sync: SemiSync,
     /// Compression settings for the connection.
     pub compression: CompressionSettings,
     /// TLS settings for the connection.
     pub encryption: Encryption,
 }
 
-impl SourceDefinition {
-    /// Whether `semi_sync` is on only by default. The first connection then turns it off if the source has a
-    /// semi-sync standby, and confirms it otherwise.
-    ///
-    /// It has to be stored before an upgrade is finalized, and version 6 has no field for it.
-    pub fn defers_to_standby(&self) -> bool {
-        self.compression.algorithms.flag()
-    }
+/// Whether kingbus acknowledges the commits of a source that supports semi-sync. The first two variants are
+/// stored like a Boolean.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SemiSync {
+    Off,
+    On,
+    /// The default for a new source, since version 7. The first connection replaces it with `Off` if the source
+    /// has a semi-sync standby, and otherwise with `On`.
+    UnlessStandby,
+}
 
-    pub fn set_defers_to_standby(&mut self, defers: bool) {
-        self.compression
-            .algorithms
-            .set_flag(defers && self.semi_sync);
+impl SemiSync {
+    pub fn is_on(self) -> bool {
+        self != SemiSync::Off
+    }
+}
+
+impl From<bool> for SemiSync {
+    fn from(is_on: bool) -> SemiSync {
+        if is_on { SemiSync::On } else { SemiSync::Off }
+    }
+}
+
+impl SourceDefinition {
+    pub fn defers_to_standby(&self) -> bool {
+        self.semi_sync == SemiSync::UnlessStandby
     }
 }
 

@@ -37,6 +37,8 @@ pub struct Cdc {
     pub rejection: Option<Rejection>,
     /// By sink.
     pub deliveries: BTreeMap<String, Delivery>,
+    /// The table patterns with which each consumer started its full snapshot. Since version 7.
+    pub snapshot_tables: BTreeMap<String, String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -101,6 +103,7 @@ pub enum CdcChange {
     AddSink(String, SinkDefinition, Checkpoint),
     Sink(String, SinkChange),
     UpdateSink(String, SinkUpdate),
+    SetSnapshotTables(String, String),
 }
 
 /// Changes a sink and its [`Delivery`] in one step.
@@ -188,14 +191,21 @@ impl Catalog {
     pub fn change_cdc(&mut self, change: &CdcChange, index: Index) {
         let before = (self.cdc.clone(), self.consumers.clone());
         let bytes_max = match change {
-            CdcChange::AddSink(..) | CdcChange::RequestSnapshot(_, Some(_)) => STATE_BYTES_MAX,
+            CdcChange::AddSink(..)
+            | CdcChange::RequestSnapshot(_, Some(_))
+            | CdcChange::SetSnapshotTables(..) => STATE_BYTES_MAX,
             _ => 2 * STATE_BYTES_MAX,
         };
         let rejection = self
             .cdc
             .apply(&mut self.consumers, change.clone(), index)
             .err();
-        let is_too_large = stored::encode(&[], &v4::Cdc::from(&self.cdc)).len() > bytes_max;
+        let tables = self.cdc.snapshot_tables.iter();
+        let tables_bytes: usize = tables
+            .map(|(name, patterns)| name.len() + patterns.len())
+            .sum();
+        let is_too_large =
+            stored::encode(&[], &v4::Cdc::from(&self.cdc)).len() + tables_bytes > bytes_max;
         let rejection = rejection.or(is_too_large.then_some(Rejection::LimitReached));
         if rejection.is_some() {
             (self.cdc, self.consumers) = before;
@@ -208,7 +218,10 @@ impl Catalog {
         match change {
             _ if self.cdc.sinks.contains_key(change.name()) => return,
             ConsumerChange::Is(Consumer { name, .. }) => self.cdc.forget_lines(name),
-            ConsumerChange::Remove(name) => drop(self.cdc.consumers.remove(name)),
+            ConsumerChange::Remove(name) => {
+                self.cdc.consumers.remove(name);
+                self.cdc.snapshot_tables.remove(name);
+            }
         }
         self.consumers.change(change);
     }
@@ -271,6 +284,12 @@ impl Cdc {
         match change {
             CdcChange::SetQueryServer(server) => self.query_server = server,
             CdcChange::SetIndexedTables(tables) => self.indexed_tables = tables,
+            CdcChange::SetSnapshotTables(name, tables) => {
+                // A new consumer exists only once it has saved a position, which it may never do.
+                self.snapshot_tables
+                    .retain(|name, _| consumers.get(name).is_some());
+                self.snapshot_tables.insert(name, tables);
+            }
             CdcChange::SavePosition(name, at) => {
                 require(!self.sinks.contains_key(&name), Rejection::OwnedBySink)?;
                 self.save(consumers, name, at)?;

@@ -263,7 +263,9 @@ impl Catalog {
     }
 
     fn acknowledges(&self) -> bool {
-        self.source.as_ref().is_some_and(|source| source.semi_sync)
+        self.source
+            .as_ref()
+            .is_some_and(|source| source.semi_sync.is_on())
     }
 
     /// Whether the log shows that the source may not have the stream's data.

@@ -142,7 +142,7 @@ pub fn diagnose(evidence: &Evidence<'_>) -> Vec<Diagnosis> {
         !evidence.candidates.is_empty() && !follows,
     );
     let commits_wait =
-        source.definition.semi_sync && seen.is_some_and(|seen| seen.semi_sync().is_some());
+        source.definition.semi_sync.is_on() && seen.is_some_and(|seen| seen.semi_sync().is_some());
     if commits_wait && let Some(seen) = seen {
         lockout::check_server(
             &mut report,

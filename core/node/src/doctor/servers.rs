@@ -61,7 +61,7 @@ pub(super) fn check_source(
         );
     }
     if !kingbus_promotes && seen.has_standby(status.semi_sync) {
-        if !source.definition.semi_sync {
+        if !source.definition.semi_sync.is_on() {
             let text = "Commits wait for another semi-sync replica. kingbus does not acknowledge.";
             return report.otherwise_ok("semi-sync", text);
         }
@@ -80,7 +80,7 @@ pub(super) fn check_source(
             "Use the service's high availability option to protect them.",
         );
     }
-    match source.definition.semi_sync {
+    match source.definition.semi_sync.is_on() {
         true => semi_sync(report, seen, status),
         false => report.warn(
             "semi-sync",

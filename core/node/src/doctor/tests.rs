@@ -4,6 +4,7 @@ use kingbus_api::alert::{Alert, Kind};
 use kingbus_api::failover::{CandidateStatus, Check, CheckCode, FailoverStatus, Fence};
 use kingbus_api::report::{NodeReport, Report as HealthReport};
 use kingbus_base::types::NodeId;
+use kingbus_log::state::catalog::SemiSync;
 use kingbus_protocol::encryption::SslMode;
 use serde_json::json;
 
@@ -61,7 +62,7 @@ impl Setup {
             user: "repl".to_owned(),
             password: kingbus_base::sealed::Sealed(Vec::new()),
             start: kingbus_log::state::catalog::Start::Earliest,
-            semi_sync: true,
+            semi_sync: SemiSync::On,
             compression: Default::default(),
             encryption: Default::default(),
         };
@@ -225,7 +226,9 @@ fn each_deviation_fails_its_own_check() {
         ("binlog-format warning", |it| {
             set(&mut it.source, "binlog_format=MIXED")
         }),
-        ("semi-sync warning", |it| it.definition.semi_sync = false),
+        ("semi-sync warning", |it| {
+            it.definition.semi_sync = SemiSync::Off
+        }),
         ("semi-sync failed", |it| it.status.source.semi_sync = false),
         ("semi-sync warning", |it| {
             set(&mut it.source, "rpl_semi_sync_source_timeout=10000")

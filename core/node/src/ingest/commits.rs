@@ -118,13 +118,13 @@ impl Ingest {
         }
         match watch.is_enabled {
             // The source may be down, or its other replicas may acknowledge.
-            Some(true) if !source.semi_sync || self.is_unreachable_from_all(node) => {
+            Some(true) if !source.semi_sync.is_on() || self.is_unreachable_from_all(node) => {
                 Commits::MayBeBlocked
             }
             // An emptied server may have lost its semi-sync settings too.
             Some(true) if catalog.is_source_possibly_empty() => Commits::MayBeBlocked,
             Some(true) => Commits::Blocked,
-            None if source.semi_sync => Commits::MayBeBlocked,
+            None if source.semi_sync.is_on() => Commits::MayBeBlocked,
             Some(false) if catalog.paused && consensus.is_leader() => Commits::Asynchronous,
             Some(false) | None => Commits::Unknown,
         }
@@ -141,7 +141,7 @@ impl Ingest {
         let commits = self.commits(node, consensus);
         if let Some(cause) = self.attempts.lockout_text(node.applied.catalog.flavor())
             && matches!(commits, Commits::Blocked | Commits::MayBeBlocked)
-            && node.applied.catalog.source.as_ref()?.semi_sync
+            && node.applied.catalog.source.as_ref()?.semi_sync.is_on()
         {
             let condition = if self.watch.is_enabled.is_none() {
                 " if it uses semi-sync"

@@ -406,7 +406,10 @@ impl IngestHandler<'_> {
             Command::UpdateSource { update, .. } if update.definition.is_none() => {}
             // The connection that has waited for this decision is already set up to acknowledge.
             Command::UpdateSource { by: 0, update, .. }
-                if update.definition.iter().any(|source| source.semi_sync) => {}
+                if update
+                    .definition
+                    .iter()
+                    .any(|source| source.semi_sync.is_on()) => {}
             Command::StandDown(None) => {}
             Command::Follow { .. } | Command::StandDown(_) | Command::UpdateSource { .. } => {
                 self.ingest.error = None;

@@ -251,7 +251,7 @@ impl IngestHandler<'_> {
         let source = catalog
             .source
             .as_ref()
-            .filter(|source| source.semi_sync && may_replicate);
+            .filter(|source| source.semi_sync.is_on() && may_replicate);
         let server = catalog
             .identity
             .as_ref()

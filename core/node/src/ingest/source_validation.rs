@@ -175,7 +175,7 @@ impl IngestHandler<'_> {
         self.ingest.watch.probed(facts);
         let source = self.node.applied.catalog.source.as_ref();
         let wants_semi_sync =
-            source.is_some_and(|source| source.semi_sync) && !self.ingest.semi_sync;
+            source.is_some_and(|source| source.semi_sync.is_on()) && !self.ingest.semi_sync;
         if wants_semi_sync && self.ingest.watch.has_new_plugin(facts) {
             // Semi-sync is negotiated before the dump.
             return self.disconnect(State::None);

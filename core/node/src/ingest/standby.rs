@@ -36,8 +36,7 @@ impl IngestHandler<'_> {
             self.out
                 .push_back(Effect::Event(Event::Failover { is_warning, text }));
         }
-        source.semi_sync = !has_standby;
-        source.set_defers_to_standby(false);
+        source.semi_sync = (!has_standby).into();
         let update = Box::new(SourceUpdate {
             definition: Some(source),
             resealed: Vec::new(),

@@ -43,8 +43,11 @@ impl Action {
             },
             AdminInput::UpdateSource { update, .. } => {
                 let values = update.definition.as_ref().map(|source| {
-                    let (user, mode, semi_sync) =
-                        (&source.user, source.encryption.mode, source.semi_sync);
+                    let (user, mode, semi_sync) = (
+                        &source.user,
+                        source.encryption.mode,
+                        source.semi_sync.is_on(),
+                    );
                     format!(" to user {user}, ssl_mode {mode}, semi_sync {semi_sync}")
                 });
                 (
@@ -248,7 +251,7 @@ fn cdc_change(change: &CdcChange) -> Option<(Verb, String)> {
         },
         CdcChange::SetIndexedTables(Some(tables)) => (SET, format!("the row index to {tables}")),
         CdcChange::SetIndexedTables(None) => (REMOVE, "the row index".to_owned()),
-        CdcChange::SavePosition(..) => return None,
+        CdcChange::SavePosition(..) | CdcChange::SetSnapshotTables(..) => return None,
         CdcChange::RequestSnapshot(name, Some(job))
         | CdcChange::UpdateSink(
             name,

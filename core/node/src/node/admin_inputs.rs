@@ -2,7 +2,10 @@
 
 use kingbus_api::cdc::CdcReport;
 use kingbus_api::refusal::ErrorCode;
+use kingbus_base::version::Version;
 use kingbus_failover::{Request, Switchover};
+use kingbus_log::state::catalog::SemiSync;
+use kingbus_log::state::streams::RegistryChange;
 
 use super::Node;
 use crate::admin::LeaderRequest;
@@ -10,7 +13,10 @@ use crate::io::{AdminEffect, AdminInput, Effect};
 use crate::peers::control_message::ControlMessage;
 
 impl Node {
-    pub(super) fn admin_input(&mut self, input: AdminInput) {
+    pub(super) fn admin_input(&mut self, mut input: AdminInput) {
+        if self.state.applied.cluster_version == Version::MINIMUM {
+            decide_semi_sync_now(&mut input);
+        }
         match input {
             AdminInput::Status { token } => {
                 let status = Box::new(self.reporter().status());
@@ -260,5 +266,25 @@ impl Node {
                 .refuse(token, ErrorCode::Unavailable, text);
         }
         error.is_none()
+    }
+}
+
+/// Version 6 can neither store nor forward [`SemiSync::UnlessStandby`]. There, a standby raises an alert.
+fn decide_semi_sync_now(input: &mut AdminInput) {
+    let source = match input {
+        AdminInput::SetSource { definition, .. } => definition.as_mut(),
+        AdminInput::UpdateSource { update, .. } => update.definition.as_mut(),
+        AdminInput::Failover {
+            request: Request::Test(source) | Request::Admit(source, _),
+            ..
+        } => Some(&mut **source),
+        AdminInput::ChangeRegistry { change, .. } => match &mut **change {
+            RegistryChange::Create(stream) => stream.source.as_deref_mut(),
+            _ => None,
+        },
+        _ => None,
+    };
+    if let Some(source) = source.filter(|source| source.defers_to_standby()) {
+        source.semi_sync = SemiSync::On;
     }
 }

@@ -3,7 +3,7 @@
 use kingbus_api::facts::SourceFacts;
 use kingbus_base::sealed::Sealed;
 use kingbus_binlog::gtid::{GtidSet, Uuid};
-use kingbus_log::state::catalog::{SourceDefinition, Start};
+use kingbus_log::state::catalog::{SemiSync, SourceDefinition, Start};
 
 pub(crate) fn definition(host: &str, start: Start) -> SourceDefinition {
     SourceDefinition {
@@ -12,7 +12,7 @@ pub(crate) fn definition(host: &str, start: Start) -> SourceDefinition {
         user: "repl".to_owned(),
         password: Sealed(vec![1]),
         start,
-        semi_sync: true,
+        semi_sync: SemiSync::On,
         compression: Default::default(),
         encryption: Default::default(),
     }

@@ -68,19 +68,7 @@ impl Algorithms {
 
     /// Iterates in list order.
     pub fn iter(&self) -> impl Iterator<Item = Algorithm> + '_ {
-        let distinct = self.0.len() - usize::from(self.flag());
-        self.0[..distinct].iter().copied()
-    }
-
-    /// Returns a bit that a frozen format stores in the list, by repeating the last algorithm. That changes
-    /// nothing for a connection, even in a release that does not know the bit.
-    pub fn flag(&self) -> bool {
-        matches!(self.0[..], [.., before, last] if before == last)
-    }
-
-    pub fn set_flag(&mut self, is_set: bool) {
-        self.0 = self.iter().collect();
-        self.0.extend(self.0.last().copied().filter(|_| is_set));
+        self.0.iter().copied()
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use kingbus_base::invalid::InvalidValue;
 use kingbus_base::sealed::Sealed;
-use kingbus_log::state::catalog::{Catalog, SourceDefinition};
+use kingbus_log::state::catalog::{Catalog, SemiSync, SourceDefinition};
 use kingbus_log::state::cdc::QueryServer;
 use kingbus_log::state::failover_state::{Candidate, Server};
 use kingbus_protocol::encryption::{PublicKey, SslMode};
@@ -73,11 +73,14 @@ pub(super) fn resolve(edit: &Edit<'_>) -> Result<Resolved, InvalidValue> {
     let listed = catalog.failover_state.candidate(&server);
     let is_reprioritized = listed.map_or(LAST, |one| one.priority) != candidate.priority
         || listed.is_some_and(|one| one.named_by.is_some());
-    let blocks_commits = source.is_some_and(|source| source.semi_sync) && !new.semi_sync;
+    let blocks_commits =
+        source.is_some_and(|source| source.semi_sync.is_on()) && !new.semi_sync.is_on();
 
     let mut as_source = new.clone();
     let is_undecided = source.is_none_or(SourceDefinition::defers_to_standby);
-    as_source.set_defers_to_standby(is_undecided && !edit.given.contains_key("semi_sync"));
+    if new.semi_sync.is_on() && is_undecided && !edit.given.contains_key("semi_sync") {
+        as_source.semi_sync = SemiSync::UnlessStandby;
+    }
 
     let mut steps = Vec::new();
     if edit.is_first_source {
@@ -166,7 +169,9 @@ fn connection(
         password: Some(password(edit, old.map(|old| &old.password))?),
         start: old.map(|old| old.start.clone()),
         // Pruning the key does not ask for acknowledgements.
-        semi_sync: edit.get("semi_sync")?.or(old.map(|old| old.semi_sync)),
+        semi_sync: edit
+            .get("semi_sync")?
+            .or(old.map(|old| old.semi_sync.is_on())),
         compression_algorithms: edit.get("compression_algorithms")?,
         zstd_compression_level: edit.get("zstd_compression_level")?,
         ssl_mode,
@@ -214,7 +219,7 @@ fn describe_server(server: &SourceDefinition, priority: u32, secrets: &dyn Secre
     let mut keys = describe_connection(server, secrets);
     keys.extend(values(json!({
         "priority": Some(priority).filter(|priority| *priority != LAST),
-        "semi_sync": server.semi_sync,
+        "semi_sync": server.semi_sync.is_on(),
         "compression_algorithms": server.compression.algorithms.to_string(),
         "zstd_compression_level": server.compression.zstd_level,
     })));

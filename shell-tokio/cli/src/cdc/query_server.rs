@@ -50,9 +50,6 @@ pub(crate) struct SetArgs {
     /// File with the server's RSA public key, which encrypts the password without TLS
     #[arg(long, value_name = "FILE")]
     public_key: Option<PathBuf>,
-    /// Accept an account that can read the passwords in the mysql database, as pass-through clients then can
-    #[arg(long)]
-    allow_password_access: bool,
 }
 
 impl QueryServerCommand {
@@ -99,7 +96,6 @@ impl SetArgs {
             ssl_key: tls.ssl_key,
             public_key: optional_text(&self.public_key, "--public-key")?,
             get_public_key: tls.get_public_key,
-            allow_password_access: self.allow_password_access.then_some(true),
         };
         let answer = self
             .node

@@ -180,7 +180,10 @@ mod tests {
     fn source_is_read_with_its_defaults() {
         let body = r#"{"host":"h","user":"u","password":"hunter2"}"#;
         let definition = read(body).expect("accepted");
-        assert_eq!((definition.port, definition.semi_sync), (3306, true));
+        assert_eq!(
+            (definition.port, definition.semi_sync.is_on()),
+            (3306, true)
+        );
         assert!(!format!("{definition:?}").contains("hunter2"));
     }
 

@@ -13,7 +13,7 @@ use kingbus_binlog::gtid::{GtidSet, Uuid};
 use kingbus_harness::synthetic::{SOURCE, VERSION};
 use kingbus_log::Recovered;
 use kingbus_log::members::{Member, Members};
-use kingbus_log::state::catalog::{SourceDefinition, Start};
+use kingbus_log::state::catalog::{SemiSync, SourceDefinition, Start};
 use kingbus_log::state::index::IndexOp;
 use kingbus_node::config::{
     CHECKPOINT_BYTES_DEFAULT, LONG_BODY_BYTES_DEFAULT, RECENT_ROWS_MAX_DEFAULT,
@@ -90,7 +90,7 @@ impl LogWriter {
             user: "repl".to_owned(),
             password: Sealed(vec![0; 40]),
             start: Start::Earliest,
-            semi_sync: false,
+            semi_sync: SemiSync::Off,
             compression: Default::default(),
             encryption: Default::default(),
         }));

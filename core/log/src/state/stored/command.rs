@@ -60,6 +60,14 @@ impl Command {
             Command::ChangeFailover { by, number, change } => change_failover(by, number, &change),
             Command::SetIntents(intents) => third(v3::Command::SetIntents(intents)),
             Command::StandDown(reason) => third(v3::Command::StandDown(reason)),
+            Command::UpdateSource { by, number, update }
+                if update
+                    .definition
+                    .iter()
+                    .any(SourceDefinition::defers_to_standby) =>
+            {
+                seventh(v6::Command::UpdateSource { by, number, update })
+            }
             Command::UpdateSource { by, number, update } => {
                 third(v3::Command::UpdateSource { by, number, update })
             }
@@ -85,7 +93,7 @@ impl Command {
                     tagged(CAS_VERSION, v6::Command::Safeguard { by, number, change })
                 }
                 SafeguardChange::ArchiveGap(_) => {
-                    tagged(Version(7), v6::Command::Safeguard { by, number, change })
+                    seventh(v6::Command::Safeguard { by, number, change })
                 }
             },
         }
@@ -124,6 +132,11 @@ fn set_source(by: u64, number: u64, definition: Option<SourceDefinition>) -> Vec
             || definition.encryption != Encryption::v1_default()
     };
     match definition {
+        Some(ref source) if source.defers_to_standby() => seventh(v6::Command::SetSource {
+            by,
+            number,
+            definition,
+        }),
         Some(definition) if has_options(&definition) => second(v2::Command::SetSource {
             by,
             number,
@@ -182,11 +195,20 @@ fn cdc(by: u64, number: u64, change: Box<CdcChange>) -> Vec<u8> {
             sixth(v6::Command::Cdc { by, number, change })
         }
         CdcChange::UpdateSink(..) => fifth(v5::Command::Cdc { by, number, change }),
+        CdcChange::SetSnapshotTables(..) => seventh(v6::Command::Cdc { by, number, change }),
     }
 }
 
 fn registry(by: u64, number: u64, change: Box<RegistryChange>) -> Vec<u8> {
     match &*change {
+        RegistryChange::Create(stream)
+            if stream
+                .source
+                .iter()
+                .any(|source| source.defers_to_standby()) =>
+        {
+            seventh(v6::Command::Registry { by, number, change })
+        }
         RegistryChange::Create(_)
         | RegistryChange::Zone(..)
         | RegistryChange::Drain(..)
@@ -256,6 +278,10 @@ fn fifth(command: v5::Command) -> Vec<u8> {
 
 fn sixth(command: v6::Command) -> Vec<u8> {
     super::encode(&[KIND, 6], &command)
+}
+
+fn seventh(command: v6::Command) -> Vec<u8> {
+    tagged(Version(7), command)
 }
 
 /// Later versions keep the format of version 6, under their own number.

@@ -218,7 +218,7 @@ impl From<&catalog::SourceDefinition> for SourceDefinition {
             user: of.user.clone(),
             password: of.password.clone(),
             start: of.start.clone(),
-            semi_sync: of.semi_sync,
+            semi_sync: of.semi_sync.is_on(),
         }
     }
 }
@@ -231,7 +231,7 @@ impl From<SourceDefinition> for catalog::SourceDefinition {
             user: is.user,
             password: is.password,
             start: is.start,
-            semi_sync: is.semi_sync,
+            semi_sync: is.semi_sync.into(),
             compression: CompressionSettings::default(),
             encryption: Encryption::v1_default(),
         }

@@ -115,6 +115,7 @@ impl From<Cdc> for cdc::Cdc {
             indexed_tables: cdc.indexed_tables,
             rejection: cdc.rejection,
             deliveries: BTreeMap::new(),
+            snapshot_tables: BTreeMap::new(),
         }
     }
 }

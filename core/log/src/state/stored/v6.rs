@@ -13,11 +13,12 @@ use super::delay::Delay;
 use super::{CAS_VERSION, v2, v5};
 use crate::state::applied::Applied;
 use crate::state::base::Base;
-use crate::state::catalog;
+use crate::state::catalog::{self, SourceDefinition, SourceUpdate};
 use crate::state::cdc::CdcChange;
 use crate::state::failover_state::{FailoverChange, PolicyUpdate, Server};
 use crate::state::safeguards::{Quarantine, SafeguardChange, Safeguards};
 use crate::state::stale_tables::EarlierReasons;
+use crate::state::streams::RegistryChange;
 use crate::state::verification::{ChannelCa, ServerCa};
 
 /// A variant's position is its tag, so new ones go at the end. An unknown tag is an error, because a node
@@ -39,6 +40,7 @@ enum Field {
     ServerCas(BTreeMap<Server, ServerCa>),
     ChannelCas(BTreeMap<Server, ChannelCa>),
     ArchiveGap(String),
+    SnapshotTables(BTreeMap<String, String>),
 }
 
 /// What a state and its base have in addition to version 2.
@@ -76,6 +78,22 @@ pub enum Command {
         number: u64,
         change: Box<CdcChange>,
     },
+    /// This and the following variants are of version 7.
+    SetSource {
+        by: u64,
+        number: u64,
+        definition: Option<SourceDefinition>,
+    },
+    UpdateSource {
+        by: u64,
+        number: u64,
+        update: Box<SourceUpdate>,
+    },
+    Registry {
+        by: u64,
+        number: u64,
+        change: Box<RegistryChange>,
+    },
 }
 
 impl Field {
@@ -95,7 +113,7 @@ impl Field {
             | Field::SinkTopics(_)
             | Field::SemiSyncExpected => Version(6),
             Field::ServerCas(_) | Field::ChannelCas(_) => CAS_VERSION,
-            Field::ArchiveGap(_) => Version(7),
+            Field::ArchiveGap(_) | Field::SnapshotTables(_) => Version(7),
         }
     }
 
@@ -120,6 +138,7 @@ impl Field {
         let mut topics =
             BTreeMap::from_iter(deliveries.map(|(sink, one)| (sink.clone(), one.topics.clone())));
         topics.retain(|_, topics| !topics.is_empty());
+        let snapshot_tables = applied.catalog.cdc.snapshot_tables.clone();
         let fields = [
             (expected_voters > 0).then_some(Field::ExpectedVoters(expected_voters)),
             (!maintenance.is_empty()).then_some(Field::Maintenance(maintenance)),
@@ -136,6 +155,7 @@ impl Field {
             (!server_cas.is_empty()).then_some(Field::ServerCas(server_cas)),
             (!channel_cas.is_empty()).then_some(Field::ChannelCas(channel_cas)),
             archive_gap.map(Field::ArchiveGap),
+            (!snapshot_tables.is_empty()).then_some(Field::SnapshotTables(snapshot_tables)),
         ];
         let fields: Vec<Field> = fields.into_iter().flatten().collect();
         assert!(
@@ -163,6 +183,7 @@ impl Field {
             Field::ServerCas(cas) => safeguards.server_cas = cas,
             Field::ChannelCas(cas) => safeguards.channel_cas = cas,
             Field::ArchiveGap(file) => safeguards.archive_gap = Some(file),
+            Field::SnapshotTables(tables) => applied.catalog.cdc.snapshot_tables = tables,
             Field::EarlierReasons(reasons) => applied.catalog.cdc.set_earlier_reasons(reasons),
             Field::SinkTopics(mut topics) => {
                 for (sink, delivery) in &mut applied.catalog.cdc.deliveries {
@@ -230,6 +251,21 @@ impl From<Command> for catalog::Command {
                 catalog::Command::ChangeFailover { by, number, change }
             }
             Command::Cdc { by, number, change } => catalog::Command::Cdc { by, number, change },
+            Command::SetSource {
+                by,
+                number,
+                definition,
+            } => catalog::Command::SetSource {
+                by,
+                number,
+                definition,
+            },
+            Command::UpdateSource { by, number, update } => {
+                catalog::Command::UpdateSource { by, number, update }
+            }
+            Command::Registry { by, number, change } => {
+                catalog::Command::Registry { by, number, change }
+            }
         }
     }
 }

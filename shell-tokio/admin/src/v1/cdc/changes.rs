@@ -14,10 +14,12 @@ use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::stream_position::{Job, StreamPosition};
 use kingbus_base::invalid::InvalidValue;
 use kingbus_cdc::StreamOptions;
-use kingbus_cdc::resume::{Resumption, Until};
+use kingbus_cdc::resume::{Resumption, Until, check_snapshot_covers};
 use kingbus_cdc_runtime::changes::{Output, Reader};
+use kingbus_log::state::cdc::CdcChange;
 use kingbus_rows::Format;
 use kingbus_schema::{Selection, SourceTraits};
+use kingbus_store::node::handle::NodeHandle;
 use tokio::time::{Instant, sleep};
 
 use super::change_range;
@@ -125,6 +127,25 @@ async fn begin(
             .check_snapshot(&Job::default(), wanted.clone())
             .await?;
     }
+    if let Some(name) = consumer.filter(|_| asked.snapshot) {
+        match catalog.cdc.snapshot_tables.get(name) {
+            Some(first) if !start.starts_snapshot => {
+                let later = catalog
+                    .cdc
+                    .consumers
+                    .get(name)
+                    .into_iter()
+                    .flat_map(|state| &state.tables);
+                check_snapshot_covers(
+                    &wanted.filter,
+                    name,
+                    [first].into_iter().chain(later),
+                    folds_case,
+                )?;
+            }
+            Some(_) | None => record_snapshot_tables(&node, name, asked).await?,
+        }
+    }
     let reader = Reader {
         client: "GET /v1/changes".to_owned(),
         consumer: asked.consumer.clone(),
@@ -134,6 +155,22 @@ async fn begin(
     };
     let start = scn.and_then(|scn| start.position(scn));
     Ok((streams.open(reader, executed, wanted).await?, start))
+}
+
+/// Does nothing until an upgrade is finalized.
+async fn record_snapshot_tables(
+    node: &NodeHandle,
+    consumer: &str,
+    asked: &WantedChanges,
+) -> Result<(), Refusal> {
+    let tables = asked.tables.clone().unwrap_or_default();
+    match node
+        .change_cdc(CdcChange::SetSnapshotTables(consumer.to_owned(), tables))
+        .await
+    {
+        Err(refusal) if refusal.code == ErrorCode::UpgradeRequired => Ok(()),
+        result => result,
+    }
 }
 
 /// Fails if the filter names a table that the token may not read.

@@ -5,7 +5,6 @@ use axum::response::Response;
 use kingbus_admin_api::Done;
 use kingbus_admin_api::cdc::{NewQueryServer, QueryServerSet};
 use kingbus_api::cdc::QueryServerStatus;
-use kingbus_api::refusal::Refusal;
 use kingbus_base::invalid::InvalidValue;
 use kingbus_log::state::catalog::Catalog;
 use kingbus_log::state::cdc::{CdcChange, QueryServer};
@@ -27,22 +26,16 @@ pub(crate) async fn put(
     body: JsonBody<NewQueryServer>,
 ) -> Result<Json<QueryServerSet>, Failure> {
     let catalog = port.node().await?.catalog().await?;
-    let body = body.parse_redacted()?;
-    let allows_passwords = body.allow_password_access == Some(true);
-    let new = define(body, &catalog, &port.keys)?;
-    let warning = test_login(&port, &new, allows_passwords).await?;
+    let new = define(body.parse_redacted()?, &catalog, &port.keys)?;
+    let warning = test_login(&port, &new).await?;
     let Json(done) = port
         .change_cdc(CdcChange::SetQueryServer(Some(new)))
         .await?;
     Ok(Json(QueryServerSet { done, warning }))
 }
 
-/// Fails if the account can read nothing, or passwords. Returns a warning if those are allowed.
-pub(crate) async fn test_login(
-    port: &Port,
-    new: &QueryServer,
-    allows_passwords: bool,
-) -> Result<Option<String>, Failure> {
+/// Returns a warning if the account can read passwords.
+pub(crate) async fn test_login(port: &Port, new: &QueryServer) -> Result<Option<String>, Failure> {
     let node = port.node().await?;
     let mut catalog = node.catalog().await?;
     catalog.cdc.query_server = Some(new.clone());
@@ -51,14 +44,7 @@ pub(crate) async fn test_login(
         .ok_or("No source is configured. Run `kingbus source set` first.")?;
     let mut session =
         QuerySession::open(&node, server, &port.keys, &Logins::default(), None).await?;
-    session.check_grants().await?;
-    match session.password_warning().await? {
-        Some(text) if !allows_passwords => Err(Refusal::rejected(format!(
-            "{text} To accept that, run `kingbus query-server set` with --allow-password-access."
-        ))
-        .into()),
-        warning => Ok(warning),
-    }
+    Ok(session.password_warning().await?)
 }
 
 pub(crate) async fn delete(port: Port) -> Result<Json<Done>, Failure> {
@@ -82,7 +68,6 @@ fn define(
         ssl_key,
         public_key,
         get_public_key,
-        allow_password_access: _,
     } = new;
     let has_own = [&host, &ssl_mode, &ssl_ca, &ssl_cert, &ssl_key, &public_key]
         .iter()

@@ -74,7 +74,7 @@ impl Executor {
                     self.check_tls(definition)?;
                 }
                 if self.has_source && !self.force {
-                    return Ok(query_server::test_login(port, server, false).await?);
+                    return Ok(query_server::test_login(port, server).await?);
                 }
             }
             Step::AddSink {

@@ -77,7 +77,7 @@ pub(crate) async fn settings(port: Port) -> Result<Json<SourceSettings>, Respons
     Ok(Json(SourceSettings {
         server: source.server().to_string(),
         user: source.user,
-        semi_sync: source.semi_sync,
+        semi_sync: source.semi_sync.is_on(),
         compression_algorithms: source.compression.algorithms.to_string(),
         zstd_compression_level: source.compression.zstd_level,
         ssl_mode: source.encryption.mode.to_string(),

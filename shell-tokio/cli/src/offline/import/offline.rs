@@ -15,7 +15,7 @@ use kingbus_binlog::gtid::{GtidSet, Uuid};
 use kingbus_daemon::recovery::open_log;
 use kingbus_log::members::Members;
 use kingbus_log::state::applied::Applied;
-use kingbus_log::state::catalog::{SourceDefinition, Start};
+use kingbus_log::state::catalog::{SemiSync, SourceDefinition, Start};
 use kingbus_log::state::schemas::NewSchemas;
 use kingbus_log::state::streams::{Registry, RegistryChange};
 use kingbus_node::Node;
@@ -158,7 +158,7 @@ impl OfflineNode {
                 user: String::new(),
                 password: Sealed(Vec::new()),
                 start: Start::Earliest,
-                semi_sync: false,
+                semi_sync: SemiSync::Off,
                 compression: Default::default(),
                 encryption: Default::default(),
             }));
