@@ -19,10 +19,10 @@ pub const GENERAL: &[&str] = &[
      not exist. Check `kingbus sinks show`, and the server log for `a token names`.",
     "Exclusions and column rules also cover copies and other names. A sink stops at a table that was renamed \
      or copied from an excluded one, until its --tables name that table.",
-    "A new sink with unsafe settings, such as column rules without binlog_row_metadata = FULL, is refused. A \
-     running one raises an alert.",
-    "`undo` needs --ignore other-server on any server but the source. `source enable-semi-sync` needs a \
-     retention limit, and `streams add` refuses the name of a deleted stream.",
+    "A new sink with unsafe settings is refused. A running one raises an alert, as do column rules without \
+     binlog_row_metadata = FULL.",
+    "`undo` needs --ignore other-server on any server but the source. `streams add` refuses the name of a \
+     deleted stream.",
     "`changes --consumer` needs --save if its output is a pipe. A stream of only rows stops at a \
      statement-format write.",
     "A command whose result is incomplete exits with 3, as `backups create` does after rounding FLOAT \

@@ -1,5 +1,7 @@
 //! Decides where and how a consumer's stream starts, and finds the GTID set for an SCN.
 
+use std::collections::BTreeSet;
+
 use kingbus_api::dump::{DumpRequest, Gaps, ReaderKind};
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::search::FoundTransaction;
@@ -131,26 +133,34 @@ impl Resumption<'_> {
     }
 }
 
-/// Fails if a consumer resumes with a snapshot of more tables than it has had. `covered` has the patterns of
-/// its full snapshot, followed by those of its later requests.
-pub fn check_snapshot_covers<'a>(
+/// Fails if a consumer resumes with a snapshot of more tables than it has had. `first` has the patterns of
+/// its full snapshot, and `later` those of its requests.
+pub fn check_snapshot_covers(
     wanted: &Selection,
     consumer: &str,
-    covered: impl Iterator<Item = &'a String>,
+    first: &str,
+    later: &BTreeSet<String>,
     folds_case: Option<bool>,
 ) -> Result<(), Refusal> {
-    let mut selections = covered.map(|patterns| patterns.parse::<Selection>().unwrap_or_default());
-    let mut all = selections.next().unwrap_or_default();
-    selections.for_each(|selection| all.widen(selection));
-    let missing = wanted
+    let parse = |patterns: &str| {
+        patterns
+            .parse::<Selection>()
+            .unwrap_or_default()
+            .for_source(folds_case)
+    };
+    let is_missing = |tables: &String| {
+        let mut requests = later.iter().map(|patterns| parse(patterns));
+        !requests.any(|requested| parse(tables).gained_over(&requested).is_empty())
+    };
+    let added = wanted
         .clone()
         .for_source(folds_case)
-        .gained_over(&all.for_source(folds_case));
-    match missing.first() {
+        .gained_over(&parse(first));
+    match added.iter().map(ToString::to_string).find(is_missing) {
         Some(tables) => Err(Refusal::rejected(format!(
-            "The snapshot of consumer {consumer} did not cover all of {tables}, and is not repeated. Add those \
-             tables with `kingbus consumers snapshot {consumer} --tables`, or leave out --snapshot to get only \
-             their changes."
+            "The snapshot of consumer {consumer} did not cover all of {tables}, and is not repeated. Add \
+             those tables with `kingbus consumers snapshot {consumer} --tables`, or leave out --snapshot to \
+             get only their changes."
         ))),
         None => Ok(()),
     }
@@ -298,9 +308,10 @@ mod tests {
             ("shop.*", "shop.*,!shop.log shop.log", true),
             ("", "shop.*", false),
         ] {
-            let patterns = Vec::from_iter(covered.split(' ').map(str::to_owned));
-            let result =
-                check_snapshot_covers(&wanted.parse().expect("valid"), "c", patterns.iter(), None);
+            let mut patterns = covered.split(' ').map(str::to_owned);
+            let first = patterns.next().expect("it has one");
+            let selection = wanted.parse().expect("valid");
+            let result = check_snapshot_covers(&selection, "c", &first, &patterns.collect(), None);
             assert_eq!(result.is_ok(), is_covered, "{wanted} after {covered}");
         }
     }

@@ -122,11 +122,6 @@ pub enum Problem {
     )]
     OtherAcknowledger,
     #[error(
-        "would block all commits once the nodes' disks are full, because kingbus has no retention limit. Run \
-         `kingbus retention set --free 10%`, or accept that with `kingbus retention set --size unlimited`."
-    )]
-    NoRetentionLimit,
-    #[error(
         "acknowledges the source's commits, and kingbus does not. They could block without it. Run `kingbus \
          source set --semi-sync` first."
     )]

@@ -40,9 +40,6 @@ pub(crate) fn plan(world: &mut dyn World, is_on: bool) -> Result<Plan, Error> {
     if is_enabled(&seen) {
         return Ok(plan);
     }
-    if !world.cluster()?.has_retention_policy {
-        return Err(Problem::NoRetentionLimit.of(&source));
-    }
     let wanted = SemiSyncSettings {
         timeout_ms: TIMEOUT_MS,
         after_commit: false,
@@ -56,6 +53,11 @@ pub(crate) fn plan(world: &mut dyn World, is_on: bool) -> Result<Plan, Error> {
     plan.sql(&source, "Make commits wait for kingbus", statements);
     plan.notes
         .push("From then on, commits block while kingbus has no quorum.".to_owned());
+    if !world.cluster()?.has_retention_policy {
+        let text = "There is no retention limit, so they also block once the nodes' disks are full. Run \
+                    `kingbus retention set --free 10%`.";
+        plan.notes.push(text.to_owned());
+    }
     let lines = format!(
         "rpl_semi_sync_source_enabled = ON, rpl_semi_sync_source_timeout = {TIMEOUT_MS}, \
          rpl_semi_sync_source_wait_point = AFTER_SYNC"

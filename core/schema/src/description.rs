@@ -28,11 +28,6 @@ impl History {
         })
     }
 
-    pub(crate) fn never_had_database(&self, name: &str) -> bool {
-        let database = (name.to_owned(), String::new());
-        !self.may_have_database(name) && self.renames.since(&database, Fact::Dropped).is_none()
-    }
-
     /// Whether it is unknown what columns a table has, or whether it exists.
     pub(crate) fn is_unknown(&self, name: &Name) -> bool {
         self.now(name) == State::Unknown

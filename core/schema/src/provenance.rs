@@ -15,7 +15,7 @@ use super::{Ddl, DdlKind, Definition, History, Name, Renames, Statement, fold_ca
 /// Limit on the tables that one `CREATE TABLE ... SELECT` is taken to copy.
 const ORIGINALS_MAX: usize = 64;
 
-/// If more tables have all columns of a new one, they are shards or periods, or the names are commonplace.
+/// If more tables have all columns of a new one, they are shards or periods rather than its originals.
 const SUPERSETS_MAX: usize = 8;
 
 /// Limit on the tables of a database that are compared with each new one.
@@ -153,6 +153,11 @@ impl History {
         let is_gone =
             |table: &Name, origin: &Origin| facts.contains(origin) && !listed.contains(table);
         self.renames.lineage.keep_newest(GONE_MAX, is_gone);
+        let needed = self.names_in_use();
+        let is_unused = |table: &Name, origin: &Origin| {
+            matches!(origin, Origin::Copy(_)) && !needed.contains(table)
+        };
+        self.renames.lineage.keep_newest(0, is_unused);
     }
 
     /// A table that is loaded again or migrated is not new, and neither is one from before the first read.
@@ -182,8 +187,8 @@ impl History {
         names
     }
 
-    /// Returns the other tables of a database that have all columns of a new one. A dump or an
-    /// `INSERT ... SELECT` may fill it with their rows.
+    /// Returns the other tables of a database that have all columns of a new one, which a dump or an
+    /// `INSERT ... SELECT` may fill with their rows. If they differ, the names are taken to be commonplace.
     fn supersets(&self, table: &Name, created: &Definition) -> Vec<&Name> {
         let (database, _) = self.key(table);
         let columns = column_names(created);
@@ -200,18 +205,14 @@ impl History {
         let others = others
             .take_while(|(name, _)| name.0 == database)
             .take(COMPARED_MAX);
-        let supersets = others.filter(|(_, states)| {
-            states
-                .last()
-                .and_then(|(_, state)| state.known())
-                .is_some_and(is_superset)
-        });
-        let names = Vec::from_iter(supersets.map(|(name, _)| name).take(SUPERSETS_MAX + 1));
-        if names.len() > SUPERSETS_MAX {
-            Vec::new()
-        } else {
-            names
-        }
+        let known = others.filter_map(|(name, states)| Some((name, states.last()?.1.known()?)));
+        let supersets = known.filter(|(_, other)| is_superset(other));
+        let supersets = supersets.map(|(name, other)| (name, column_names(other)));
+        let mut found = Vec::from_iter(supersets.take(SUPERSETS_MAX + 1));
+        let is_common = found.len() > SUPERSETS_MAX;
+        let are_alike = found.windows(2).all(|pair| pair[0].1 == pair[1].1);
+        found.retain(|(_, others)| !is_common && (are_alike || *others == columns));
+        found.into_iter().map(|(name, _)| name).collect()
     }
 }
 

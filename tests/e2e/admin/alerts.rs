@@ -172,11 +172,8 @@ fn semi_sync_that_is_lost_while_no_node_runs_raises_an_alert() {
 
         let operator = Operator::of(&scratch, &cluster.nodes[0], version);
         operator
-            .run("source enable-semi-sync")
-            .expect(1, "no retention limit");
-        operator
-            .run("retention set --size unlimited --yes")
-            .expect(0, "");
+            .run("source enable-semi-sync --dry-run")
+            .expect(0, "no retention limit");
         operator
             .run("source enable-semi-sync")
             .expect(0, "Commits on the source wait for kingbus.");

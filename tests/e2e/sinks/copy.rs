@@ -117,12 +117,12 @@ fn stale_tables_are_reported_until_the_guides_consumer_has_their_rows() {
         "does not exist",
     );
     let added = stage.node().succeeds(&words(&format!(
-        "sinks add typos --tables typo*.* --exclude-columns d.*.typo --mask-key-file {} {}",
+        "sinks add typos --tables typo.* --exclude-columns d.*.typo --mask-key-file {} {}",
         stage.scratch.path().join("copy.secret").display(),
         consumer.options
     )));
     for warning in [
-        "typo*.* does not exist",
+        "typo.* does not exist",
         "d.*.typo does not exist",
         "nothing is masked",
     ] {
@@ -210,7 +210,6 @@ fn markers_enclose_masked_rows_in_every_partition_once_a_failed_snapshot_resumes
         "CREATE DATABASE d",
         "CREATE TABLE d.t (id INT PRIMARY KEY, v TEXT, unlisted CHAR(7) DEFAULT 'private')",
         "REVOKE SELECT ON *.* FROM reader",
-        "/*!80000 SET GLOBAL binlog_row_metadata = FULL */",
     ]);
     let key = stage.scratch.path().join("mask.key");
     fs::write(&key, "sesame\n").expect("written");

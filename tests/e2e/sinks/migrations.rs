@@ -120,7 +120,6 @@ fn migrate_at_random(version: Version, seed: u64, has_kafka: bool) {
          CREATE TABLE vault (id INT PRIMARY KEY, pan TEXT); INSERT INTO vault VALUES (1, 'locked')",
     );
     stage.node().wait_output(&["schema"], "d.vault");
-    stage.run(&["SET GLOBAL binlog_row_metadata = FULL"]);
     let (address, receiver) = listen(VecDeque::new());
     let secret_file = stage.scratch.path().join("secret");
     std::fs::write(&secret_file, "planted-secret-of-a-sufficient-length").expect("written");
@@ -183,8 +182,6 @@ fn migrate_at_random(version: Version, seed: u64, has_kafka: bool) {
             .node()
             .refuses(&words(&format!("sinks {arguments}")), refusal);
     }
-    // The rules must also hold for a running sink whose column names come from the schema history.
-    stage.run(&["SET GLOBAL binlog_row_metadata = DEFAULT"]);
     let (mut table, mut secret) = ("users".to_owned(), "email".to_owned());
     let mut migrations = [REVEALING; 2].concat();
     migrations.shuffle(&mut rng);

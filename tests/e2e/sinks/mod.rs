@@ -22,7 +22,7 @@ use serde_json::Value;
 /// MySQL 9.6 and later log cascades by default.
 const UNLOGGED_CASCADES: &str = "--loose-innodb-native-foreign-keys=ON";
 
-/// Column rules need it.
+/// Without it, column rules raise an alert.
 const FULL_METADATA: &str = "--loose-binlog-row-metadata=FULL";
 
 pub(crate) fn words(line: &str) -> Vec<&str> {

@@ -36,13 +36,6 @@ fn sink_that_would_be_wrong_or_leak_is_refused_by_the_node() {
             "{response:?}"
         );
     };
-    refuses(
-        json!({ "tables": "shop.nosuch" }),
-        "shop.nosuch does not exist",
-    );
-    refuses(json!({ "tables": "shpo.*" }), "shpo.* does not exist");
-    let rule = json!({ "exclude_columns": "shop.users.ssn" });
-    refuses(rule, "binlog_row_metadata = MINIMAL");
     stage.run(&["SET GLOBAL binlog_row_image = MINIMAL"]);
     refuses(json!({}), "binlog_row_image = MINIMAL");
     run(
@@ -51,14 +44,11 @@ fn sink_that_would_be_wrong_or_leak_is_refused_by_the_node() {
     );
 
     let hide = "sinks set s --exclude-columns shop.users.ssn";
-    node.refuses(&words(hide), "Set it to FULL");
-    stage.run(&["SET GLOBAL binlog_row_metadata = FULL"]);
-    run(&stage, hide);
-    assert!(!run(&stage, "sinks show s").contains("binlog_row_metadata"));
-
-    stage.run(&["SET GLOBAL binlog_row_metadata = MINIMAL"]);
-    run(&stage, "sinks set s --batch-size 5");
+    assert!(run(&stage, hide).contains("Set it to FULL"));
     node.wait_output(&["status"], "Sink 's': The source has binlog_row_metadata");
+    stage.run(&["SET GLOBAL binlog_row_metadata = FULL"]);
+    node.wait_output_without(&["status"], "serving", "cdc-unsafe");
+    stage.run(&["SET GLOBAL binlog_row_metadata = MINIMAL"]);
     run(&stage, "sinks remove s --yes");
     node.wait_output_without(&["status"], "serving", "cdc-unsafe");
 

@@ -61,8 +61,8 @@ pub struct SourceDefinition {
 pub enum SemiSync {
     Off,
     On,
-    /// The default for a new source, since version 7. The first connection replaces it with `Off` if the source
-    /// has a semi-sync standby, and otherwise with `On`.
+    /// The default for a new source, since version 7. The first connection replaces it with `Off` if the
+    /// source has a semi-sync standby, and otherwise with `On`.
     UnlessStandby,
 }
 

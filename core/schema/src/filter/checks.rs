@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::pattern::{parse, split_list};
-use super::{InvalidPattern, Selection, TablePattern, Treatment};
-use crate::{History, Name, is_system_database};
+use super::{InvalidPattern, Selection, Treatment};
+use crate::{History, Name};
 
 impl Selection {
     /// Returns the exclusions and column rules that name something which has never existed. Those outside of
@@ -27,19 +27,6 @@ impl Selection {
             misspelled.extend(self.misspelled_under_wildcards(history));
         }
         misspelled
-    }
-
-    /// Returns the included tables and databases that are named without wildcards, and have never existed.
-    pub fn missing_inclusions(&self, history: &History) -> Vec<String> {
-        let is_missing = |pattern: &&TablePattern| match pattern.database.literal() {
-            Some(database) if !is_system_database(database) => match pattern.literal() {
-                Some(name) => history.never_had(&name, None),
-                None => history.never_had_database(database),
-            },
-            Some(_) | None => false,
-        };
-        let missing = self.included.iter().filter(is_missing);
-        missing.map(TablePattern::text).collect()
     }
 
     /// Describes the first pattern that is [misspelled](Self::misspelled), with the remedy.
@@ -223,19 +210,6 @@ mod tests {
             let misspelled = select("!d.t", "d.t.ssn").misspelled(&history, &Selection::default());
             assert_eq!(misspelled, [""; 0], "{statement}");
         }
-    }
-
-    #[test]
-    fn inclusion_is_missing_only_without_wildcards() {
-        let selection = select("d.t,d.nosuch,d.later*,typo.*,new*.*,empty.*,mysql.user", "");
-        let mut history = history();
-        ddl(&mut history, 12, "DROP TABLE t");
-        ddl(&mut history, 13, "CREATE DATABASE empty");
-        assert_eq!(
-            selection.missing_inclusions(&history),
-            ["d.nosuch", "typo.*"]
-        );
-        assert_eq!(selection.missing_inclusions(&History::default()), [""; 0]);
     }
 
     #[test]

@@ -312,6 +312,7 @@ mod tests {
             ("CREATE TABLE x (id INT, pan TEXT, holder TEXT)", "x", true),
             ("CREATE TABLE x (Holder TEXT, id INT)", "x", true),
             ("CREATE TABLE x (id INT)", "x", false),
+            ("CREATE TABLE x (id INT, pan TEXT)", "x", false),
             ("CREATE TABLE x (id INT, holder TEXT, n INT)", "x", false),
             ("CREATE TABLE x (id INT, item TEXT)", "x", false),
             ("CREATE TABLE x (id INT) SELECT", "x", false),

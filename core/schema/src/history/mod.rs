@@ -498,7 +498,7 @@ impl History {
         self.is_complete || self.complete_databases.contains(&self.fold(database))
     }
 
-    pub(crate) fn may_have_database(&self, name: &str) -> bool {
+    fn may_have_database(&self, name: &str) -> bool {
         self.databases.contains_key(&self.fold(name)) || !self.knows_all_of(name)
     }
 

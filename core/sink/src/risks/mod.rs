@@ -22,6 +22,8 @@ pub enum Risk {
     /// The destination gets wrong rows or hidden data, or misses rows. A new sink is refused, and so is a
     /// change that adds this risk. A running sink raises an alert.
     Unsafe(String),
+    /// Hidden data is safe unless DDL bypasses the binlog. The sink is accepted, and raises the alert.
+    Unguarded(String),
     /// The copy is right, or its tables are not reported as live.
     Advice(String),
 }
@@ -42,12 +44,12 @@ pub type Subject<'a> = (&'a Config, &'a Selection);
 
 impl Risk {
     pub fn into_text(self) -> String {
-        let (Risk::Unsafe(text) | Risk::Advice(text)) = self;
+        let (Risk::Unsafe(text) | Risk::Unguarded(text) | Risk::Advice(text)) = self;
         text
     }
 
-    pub fn is_unsafe(&self) -> bool {
-        matches!(self, Risk::Unsafe(_))
+    pub fn raises_alert(&self) -> bool {
+        !matches!(self, Risk::Advice(_))
     }
 }
 
@@ -59,11 +61,11 @@ pub fn check(
 ) -> Result<(), Refusal> {
     let mut known = old.map_or_else(Vec::new, |old| assess(old, evidence));
     if old.is_some_and(|old| !new.1.changed_columns(old.1).is_empty()) {
-        let of_rules = unenforceable_rules(new, evidence);
-        known.retain(|risk| !of_rules.contains(risk));
+        let of_rules = unenforceable_rules(new.0, evidence);
+        known.retain(|risk| Some(risk) != of_rules.as_ref());
     }
     let mut added = assess(new, evidence);
-    added.retain(|risk| risk.is_unsafe() && !known.contains(risk));
+    added.retain(|risk| matches!(risk, Risk::Unsafe(_)) && !known.contains(risk));
     if added.is_empty() {
         return Ok(());
     }
@@ -73,7 +75,8 @@ pub fn check(
 
 pub fn assess(sink @ (config, selection): Subject<'_>, evidence: &Evidence) -> Vec<Risk> {
     let mut risks = of_source(sink, evidence);
-    risks.extend(unenforceable_rules(sink, evidence));
+    risks.extend(unenforceable_rules(config, evidence));
+    risks.extend(of_row_metadata(selection, evidence).map(Risk::Unguarded));
     let mut tables = Vec::new();
     match &evidence.history {
         Some(history) => {
@@ -148,14 +151,10 @@ fn of_source((config, selection): Subject<'_>, evidence: &Evidence) -> Vec<Risk>
     risks
 }
 
-fn unenforceable_rules((config, selection): Subject<'_>, evidence: &Evidence) -> Vec<Risk> {
-    let mut texts = Vec::from_iter(of_row_metadata(selection, evidence));
-    if evidence.history.is_none() && hides_by_name(config) {
-        let text = "Without a schema history, a typo or a generated column can reveal a hidden column. Grant \
-                    REFERENCES ON *.* to the replication account, or use only --include-columns.";
-        texts.push(text.to_owned());
-    }
-    texts.into_iter().map(Risk::Unsafe).collect()
+fn unenforceable_rules(config: &Config, evidence: &Evidence) -> Option<Risk> {
+    let text = "Without a schema history, a typo or a generated column can reveal a hidden column. Grant \
+                REFERENCES ON *.* to the replication account, or use only --include-columns.";
+    (evidence.history.is_none() && hides_by_name(config)).then(|| Risk::Unsafe(text.to_owned()))
 }
 
 fn hides_by_name(Config { settings, .. }: &Config) -> bool {
@@ -186,15 +185,8 @@ fn without_history(config: &Config) -> Vec<Risk> {
 }
 
 fn of_patterns((config, selection): Subject<'_>, history: &History) -> Vec<Risk> {
-    let missing = selection.missing_inclusions(history);
-    let mut risks = Vec::from_iter(missing.iter().take(NAMED_MAX).map(|name| {
-        Risk::Unsafe(format!(
-            "{name} does not exist, so the sink delivers nothing for it. Check its spelling and case. For a \
-             future table or database, end its name with *."
-        ))
-    }));
     let relatives = hidden::relatives_of_excluded(selection, history);
-    risks.extend(
+    let mut risks = Vec::from_iter(
         relatives
             .iter()
             .map(|text| Risk::Unsafe(format!("{text}."))),
@@ -206,7 +198,6 @@ fn of_patterns((config, selection): Subject<'_>, history: &History) -> Vec<Risk>
         .into_iter()
         .chain(config.policy.on_stale.selections());
     unmatched.extend(selections.filter_map(|one| one.unmatched_inclusion(&tables)));
-    unmatched.retain(|name| !missing.contains(name));
     risks.extend(unmatched.iter().take(NAMED_MAX).map(|name| {
         Risk::Advice(format!(
             "{name} does not exist, so its pattern has no effect. Check its spelling and case."
@@ -388,9 +379,7 @@ mod tests {
             (r#","on_stale":"partial-image=alert""#, images, true, ""),
             ("", "binlog_format=MIXED", true, "statement=alert"),
             ("", MINIMAL, false, ""),
-            (RULE, MINIMAL, true, "Set it to FULL"),
-            (LIST, "binlog_row_metadata=NO_LOG", true, "Set it to FULL"),
-            (RULE, "binlog_row_metadata=FULL", true, ""),
+            (RULE, MINIMAL, true, ""),
             (RULE, "", true, ""),
             (RULE, "", false, "generated column"),
             (LIST, "", false, ""),
@@ -407,11 +396,8 @@ mod tests {
     #[test]
     fn unsafe_sink_can_be_changed_but_gets_no_new_column_rule() {
         let with_batches = format!(r#"{RULE},"batch_size":5"#);
-        assert_eq!(refusal(&with_batches, Some(RULE), MINIMAL, true), "");
-        assert_ne!(
-            refusal(&format!("{RULE}{LIST}"), Some(RULE), MINIMAL, true),
-            ""
-        );
-        assert_ne!(refusal(RULE, Some(""), MINIMAL, true), "");
+        assert_eq!(refusal(&with_batches, Some(RULE), "", false), "");
+        assert_ne!(refusal(&format!("{RULE}{LIST}"), Some(RULE), "", false), "");
+        assert_ne!(refusal(RULE, Some(""), "", false), "");
     }
 }

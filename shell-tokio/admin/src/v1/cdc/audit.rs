@@ -135,7 +135,7 @@ impl Audit {
         if let Ok(evidence) = evidence(port, source.as_ref()).await {
             for (stored, config) in sinks(port, catalog) {
                 let risks = risks::assess((&config, &stored.selection(&config)), &evidence);
-                if let Some(risk) = risks.into_iter().find(Risk::is_unsafe) {
+                if let Some(risk) = risks.into_iter().find(Risk::raises_alert) {
                     problems.insert(format!("Sink '{}'", config.name), risk.into_text());
                 }
             }

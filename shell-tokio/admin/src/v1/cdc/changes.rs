@@ -130,18 +130,8 @@ async fn begin(
     if let Some(name) = consumer.filter(|_| asked.snapshot) {
         match catalog.cdc.snapshot_tables.get(name) {
             Some(first) if !start.starts_snapshot => {
-                let later = catalog
-                    .cdc
-                    .consumers
-                    .get(name)
-                    .into_iter()
-                    .flat_map(|state| &state.tables);
-                check_snapshot_covers(
-                    &wanted.filter,
-                    name,
-                    [first].into_iter().chain(later),
-                    folds_case,
-                )?;
+                let state = catalog.cdc.consumers.get(name).cloned().unwrap_or_default();
+                check_snapshot_covers(&wanted.filter, name, first, &state.tables, folds_case)?;
             }
             Some(_) | None => record_snapshot_tables(&node, name, asked).await?,
         }
