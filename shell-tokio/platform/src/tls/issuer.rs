@@ -41,8 +41,9 @@ fn issuer_among(
     // The issuer of a certificate does not change when that expires.
     let issued_s = u64::try_from(own.validity().not_before.timestamp()).ok()?;
     let issued = UnixTime::since_unix_epoch(Duration::from_secs(issued_s));
-    // Anyone can get a certificate from a public CA, so its key alone proves nothing.
-    if is_issued_by(system, issued) {
+    // Anyone can get a certificate from a public CA, so its key alone proves nothing. Such a certificate
+    // has host names, unlike the one that MySQL generates, whose CA may also be among the system's.
+    if own.subject_alternative_name() != Ok(None) && is_issued_by(system, issued) {
         let is_valid = is_issued_by(system, UnixTime::now());
         return (is_valid && verify_server_name(&parsed, name).is_ok()).then_some(Issuer::Verified);
     }
@@ -107,5 +108,13 @@ mod tests {
         let chain = [leaf(&public), public.der().clone()];
         assert_eq!(found(&system, &chain, "db1"), Some(Issuer::Verified));
         assert_eq!(found(&system, &chain, "db2"), None);
+
+        let nameless =
+            CertificateParams::default().signed_by(&KeyPair::generate().unwrap(), &public);
+        let chain = [nameless.unwrap().der().clone(), public.der().clone()];
+        assert!(matches!(
+            found(&system, &chain, "db1"),
+            Some(Issuer::SelfSigned(_))
+        ));
     }
 }
