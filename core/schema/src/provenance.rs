@@ -10,13 +10,13 @@ use super::cursor::Cursor;
 use super::filter::shadow;
 use super::history::State;
 use super::lineage::{Origin, folded};
-use super::{Ddl, DdlKind, Definition, History, Name, Renames, Statement, fold_case};
+use super::{Author, Ddl, DdlKind, Definition, History, Name, Renames, Statement, fold_case};
 
 /// Limit on the tables that one `CREATE TABLE ... SELECT` is taken to copy.
 const ORIGINALS_MAX: usize = 64;
 
-/// If more tables have all columns of a new one, they are shards or periods rather than its originals.
-const SUPERSETS_MAX: usize = 8;
+/// More tables with the same columns are shards or periods rather than copies.
+const TWINS_MAX: usize = 8;
 
 /// Limit on the tables of a database that are compared with each new one.
 const COMPARED_MAX: usize = 10_000;
@@ -74,13 +74,15 @@ impl Renames {
                     return;
                 }
                 self.note_table(number, table, before);
-                if (statement.is_filled || before.is_new_name(table))
+                // A dump has the layout of SHOW CREATE TABLE.
+                let is_dump = statement.author != Author::Client && before.is_new_name(table);
+                if (statement.is_filled || is_dump)
                     && let Some(created) = before.created(table, *body, statement)
                 {
                     let originals = if statement.is_filled {
                         before.possible_originals(&table.0, &created)
                     } else {
-                        before.supersets(table, &created)
+                        before.twins(table, &created)
                     };
                     for original in originals {
                         self.lineage
@@ -153,11 +155,6 @@ impl History {
         let is_gone =
             |table: &Name, origin: &Origin| facts.contains(origin) && !listed.contains(table);
         self.renames.lineage.keep_newest(GONE_MAX, is_gone);
-        let needed = self.names_in_use();
-        let is_unused = |table: &Name, origin: &Origin| {
-            matches!(origin, Origin::Copy(_)) && !needed.contains(table)
-        };
-        self.renames.lineage.keep_newest(0, is_unused);
     }
 
     /// A table that is loaded again or migrated is not new, and neither is one from before the first read.
@@ -175,8 +172,13 @@ impl History {
         let columns = column_names(created);
         let is_possible = |other: &Definition| {
             let others = column_names(other);
-            (columns.is_subset(&others) || others.is_subset(&columns))
-                && shares_values(&columns, other)
+            let key = other.key_names().unwrap_or_default();
+            // Almost every table has an `id`.
+            let shares_values = columns
+                .intersection(&others)
+                .any(|name| !key.contains(name));
+            columns == others
+                || shares_values && (columns.is_subset(&others) || others.is_subset(&columns))
         };
         let possible = self
             .definitions()
@@ -187,41 +189,34 @@ impl History {
         names
     }
 
-    /// Returns the other tables of a database that have all columns of a new one, which a dump or an
-    /// `INSERT ... SELECT` may fill with their rows. If they differ, the names are taken to be commonplace.
-    fn supersets(&self, table: &Name, created: &Definition) -> Vec<&Name> {
+    /// Returns the other tables of a database that have the same columns in the same order.
+    fn twins(&self, table: &Name, created: &Definition) -> Vec<&Name> {
         let (database, _) = self.key(table);
-        let columns = column_names(created);
-        let is_superset = |other: &Definition| {
-            let has = |name: &String| {
-                let mut names = other.columns.iter().map(|column| &column.name);
-                names.any(|own| {
-                    own.eq_ignore_ascii_case(name) || !own.is_ascii() && fold_case(own) == *name
-                })
-            };
-            columns.iter().all(has) && shares_values(&columns, other)
+        let is_twin = |other: &Definition| {
+            other.columns.len() == created.columns.len()
+                && other
+                    .columns
+                    .iter()
+                    .zip(&created.columns)
+                    .all(|(a, b)| a.name == b.name)
         };
         let others = self.tables.range((database.clone(), String::new())..);
         let others = others
             .take_while(|(name, _)| name.0 == database)
             .take(COMPARED_MAX);
-        let known = others.filter_map(|(name, states)| Some((name, states.last()?.1.known()?)));
-        let supersets = known.filter(|(_, other)| is_superset(other));
-        let supersets = supersets.map(|(name, other)| (name, column_names(other)));
-        let mut found = Vec::from_iter(supersets.take(SUPERSETS_MAX + 1));
-        let is_common = found.len() > SUPERSETS_MAX;
-        let are_alike = found.windows(2).all(|pair| pair[0].1 == pair[1].1);
-        found.retain(|(_, others)| !is_common && (are_alike || *others == columns));
-        found.into_iter().map(|(name, _)| name).collect()
+        let twins = others.filter(|(_, states)| {
+            states
+                .last()
+                .and_then(|(_, state)| state.known())
+                .is_some_and(is_twin)
+        });
+        let names = Vec::from_iter(twins.map(|(name, _)| name).take(TWINS_MAX + 1));
+        if names.len() > TWINS_MAX {
+            Vec::new()
+        } else {
+            names
+        }
     }
-}
-
-/// Whether a table has more of these columns than its key, because almost every table has an `id`.
-fn shares_values(columns: &BTreeSet<String>, other: &Definition) -> bool {
-    let others = column_names(other);
-    let key = other.key_names().unwrap_or_default();
-    let mut shared = columns.intersection(&others);
-    *columns == others || shared.any(|name| !key.contains(name))
 }
 
 /// Omits the primary key that MySQL generates.

@@ -373,16 +373,13 @@ impl History {
         {
             return;
         }
-        let needed = self.names_in_use();
+        let names = self
+            .tables
+            .keys()
+            .flat_map(|name| self.renames.former_names(name, u64::MAX).tables);
+        let needed: BTreeSet<Name> = names.map(|name| folded(&name)).collect();
         Arc::make_mut(&mut self.renames.all).retain(|(table, _), _| needed.contains(table));
         self.renames.lineage.retain(|table| needed.contains(table));
-    }
-
-    /// Returns the folded names of the listed tables, and of those that they were renamed or copied from.
-    pub(crate) fn names_in_use(&self) -> BTreeSet<Name> {
-        let listed = self.tables.keys();
-        let names = listed.flat_map(|name| self.renames.former_names(name, u64::MAX).tables);
-        names.map(|name| folded(&name)).collect()
     }
 }
 

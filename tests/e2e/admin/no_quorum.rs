@@ -108,6 +108,8 @@ fn claim_in_text(text: &str) -> Option<&str> {
 
 fn claim_in_json(value: &Value) -> Option<String> {
     match value {
+        // A stream's state says only that its copies are placed, which is in the log.
+        Value::String(text) if text == "ready" => None,
         Value::String(text) => CLAIMS.contains(&&**text).then(|| text.clone()),
         Value::Array(items) => items.iter().find_map(claim_in_json),
         Value::Object(fields) => fields.iter().find_map(|(name, value)| {

@@ -17,9 +17,7 @@ use super::webhook::listen;
 use super::{run, wait_delivered, words};
 
 /// Each keeps the columns `id` and `{secret}` in the table `{t}`. `{n}` is a new number.
-const REVEALING: [&str; 16] = [
-    "CREATE TABLE typed{n} (id INT PRIMARY KEY, {secret} VARCHAR(40)); {copy typed{n}}",
-    "CREATE TABLE pans{n} (pan VARCHAR(40) PRIMARY KEY); INSERT INTO pans{n} SELECT pan FROM vault",
+const REVEALING: [&str; 14] = [
     "CREATE TABLE whole{n} (PRIMARY KEY (id)) AS SELECT * FROM {t}",
     "CREATE TABLE part{n} (PRIMARY KEY (id)) AS SELECT id, {secret} FROM {t}; RENAME TABLE part{n} TO p{n}",
     "CREATE TABLE cards{n} LIKE vault; INSERT INTO cards{n} SELECT * FROM vault; \

@@ -177,9 +177,10 @@ impl Selection {
 #[cfg(test)]
 mod tests {
     use crate::merge::tests::{ddl, name, read, tracked};
-    use crate::{History, Selection, Statement};
+    use crate::{Author, History, Selection, Statement};
 
-    /// A statement that ends with `SELECT` stands for the text that the server logs for it.
+    /// A statement that ends with `SELECT` stands for the text that the server logs for it, and one with
+    /// backticks for a dump.
     fn history_after(script: &str) -> History {
         let mut history = tracked(&[
             ("cards", "id INT PRIMARY KEY, pan TEXT, holder TEXT"),
@@ -190,6 +191,11 @@ mod tests {
                 database: "d".into(),
                 text: text.trim_end_matches(" SELECT").into(),
                 is_filled: text.ends_with(" SELECT"),
+                author: if text.contains('`') {
+                    Author::Either
+                } else {
+                    Author::Client
+                },
                 ..Statement::default()
             };
             history.track(number, &statement);
@@ -220,7 +226,7 @@ mod tests {
                 "y",
                 true,
             ),
-            ("CREATE TABLE named (pan TEXT, n INT)", "named", false),
+            ("CREATE TABLE named (pan TEXT)", "named", false),
             ("", "orders", false),
             ("CREATE TABLE x LIKE orders", "x", false),
             ("RENAME TABLE orders TO x", "x", false),
@@ -274,18 +280,15 @@ mod tests {
     }
 
     #[test]
-    fn column_list_covers_a_copy_with_fewer_columns() {
-        for script in [
-            "CREATE TABLE x (id INT, holder TEXT) SELECT",
-            "CREATE TABLE x (id INT, holder TEXT)",
-        ] {
-            let mut rules = Selection::default()
-                .only_columns("d.cards.id")
-                .expect("valid");
-            rules.follow_renames(history_after(script).renames(), u64::MAX);
-            assert!(rules.excludes_column("d", "x", "holder"), "{script}");
-            assert!(!rules.excludes_column("d", "x", "id"), "{script}");
-        }
+    fn column_list_covers_a_table_that_is_created_from_a_query() {
+        let history = history_after("CREATE TABLE x (id INT, holder TEXT) SELECT");
+        let mut rules = Selection::default()
+            .only_columns("d.cards.id")
+            .expect("valid");
+        rules.follow_renames(history.renames(), u64::MAX);
+        assert!(
+            rules.excludes_column("d", "x", "holder") && !rules.excludes_column("d", "x", "id")
+        );
     }
 
     #[test]
@@ -309,12 +312,12 @@ mod tests {
                 true,
             ),
             ("CREATE TABLE x (holder TEXT) SELECT", "x", true),
-            ("CREATE TABLE x (id INT, pan TEXT, holder TEXT)", "x", true),
-            ("CREATE TABLE x (Holder TEXT, id INT)", "x", true),
-            ("CREATE TABLE x (id INT)", "x", false),
-            ("CREATE TABLE x (id INT, pan TEXT)", "x", false),
-            ("CREATE TABLE x (id INT, holder TEXT, n INT)", "x", false),
-            ("CREATE TABLE x (id INT, item TEXT)", "x", false),
+            (
+                "CREATE TABLE `x` (id INT, pan TEXT, holder TEXT)",
+                "x",
+                true,
+            ),
+            ("CREATE TABLE `x` (id INT, pan TEXT)", "x", false),
             ("CREATE TABLE x (id INT) SELECT", "x", false),
             ("CREATE TABLE x (id INT, item TEXT) SELECT", "x", false),
             ("RENAME TABLE cards TO named", "named", false),
