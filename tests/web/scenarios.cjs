@@ -97,7 +97,8 @@ async function healthy(ui, { admin, source, candidates, replica }) {
   await ui.sees(page.getByRole('alert'), 'does not accept');
   await ui.screenshot('sign-in');
   await ui.signIn(admin);
-  await ui.sees(page.getByRole('banner'), 'Healthy');
+  // There is no backup.
+  await ui.sees(page.getByRole('banner'), 'Warning');
   await ui.answers('Writer', 'ok', source);
   await ui.answers('Commits', 'ok', 'Protected', '3 of 3 voters');
   await ui.answers('Failover', 'ok', 'Ready', 'After 5 s', candidates[0]);
@@ -139,7 +140,7 @@ async function healthy(ui, { admin, source, candidates, replica }) {
   await page.context().setOffline(true);
   await ui.sees(page.getByRole('alert'), 'No response from this node', 'shows the state at');
   await page.context().setOffline(false);
-  await ui.sees(page.getByRole('banner'), 'Healthy');
+  await ui.sees(page.getByRole('banner'), 'Warning');
 }
 
 async function binlog(ui) {
@@ -312,11 +313,12 @@ async function noQuorum(ui, { admin, replica }) {
     await ui.open(title);
     assert.equal(await ui.page.locator('main button').count(), 0, title);
   }
+  // The timeline is left out, because it describes the past.
   const claims = /\b(Running|Live|Healthy|Streaming|Replicating|Protected|Ready|Archiving|Enabled)\b/;
   for (const [title, loaded] of [
     ['Overview', 'search'], ['Source', 'Not replicating'], ['Nodes', 'Unreachable'],
     ['Replicas', 'search-index'], ['Binlog', 'Backlog'], ['Retention', '7 d'], ['Row changes', 'Tables'],
-    ['Row history', 'Key'], ['Events', 'no-leader'], ['Checks', 'no-leader'], ['Sinks', 'Unknown'],
+    ['Row history', 'Key'], ['Checks', 'no-leader'], ['Sinks', 'Unknown'],
   ]) {
     await ui.open(title);
     await ui.sees(ui.page.getByRole('main'), loaded);

@@ -22,6 +22,9 @@ pub struct Top {
     /// How many statement-format writes to unrelated tables, such as a checksum tool's, were left out.
     #[serde(default)]
     pub unrelated_statements: u64,
+    /// Whether the requested start is before the oldest available transaction.
+    #[serde(default)]
+    pub start_purged: bool,
 }
 
 /// What one connection to the source changed.
@@ -113,6 +116,9 @@ pub struct RowHistory {
     /// How many statement-format writes to unrelated tables, such as a checksum tool's, were left out.
     #[serde(default)]
     pub unrelated_statements: u64,
+    /// Whether the requested start is before the oldest available transaction.
+    #[serde(default)]
+    pub start_purged: bool,
     /// Whether the row index was used.
     pub indexed: bool,
     /// The row at the requested time.

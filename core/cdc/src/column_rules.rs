@@ -228,7 +228,10 @@ impl Scope {
             return;
         }
         self.filter.follow_renames(&self.seen.renames, number);
-        self.privileges.follow_renames(&self.seen.renames, number);
+        // A sink's privileges leave out only the `mysql` database. It would skip a supposed copy unnoticed.
+        if !self.is_sink {
+            self.privileges.follow_renames(&self.seen.renames, number);
+        }
     }
 
     fn has_exclusions(&self) -> bool {

@@ -125,7 +125,7 @@ pub(crate) fn fence(topology: Topology<'_>) -> (Fence, Option<String>) {
     let gap = source.and_then(|seen| seen.semi_sync_gap(1));
     let text = format!(
         "A failover would lose the writes that a source acknowledges while it is cut off from kingbus and \
-         the candidates. Semi-sync does not stop them{}. Correct that, or configure a `fence` hook.",
+         the candidates{}. Run `kingbus source enable-semi-sync`, or configure a `fence` hook.",
         gap.map_or_else(String::new, |gap| format!(", because {gap}"))
     );
     (Fence::None, Some(text))

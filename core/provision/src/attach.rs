@@ -49,6 +49,9 @@ impl Attach {
         self.replicate(world, &target, &mut plan)?;
         self.add_candidate(&target, &mut plan);
         self.enter_service(&target, &mut plan);
+        let cluster = world.cluster()?;
+        plan.omission = (cluster.known_difference(server))
+            .map(|text| format!("{server} cannot be promoted. {text}"));
         Ok(plan)
     }
 

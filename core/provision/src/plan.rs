@@ -21,7 +21,7 @@ pub struct Plan {
     pub(crate) later: Vec<Step>,
     /// What the operator should know, or has to do by hand.
     pub notes: Vec<String>,
-    /// Why the result will be incomplete, although the operator has accepted that.
+    /// Why the result will be incomplete.
     pub omission: Option<String>,
 }
 

@@ -4,18 +4,22 @@
 //! These facts are stored in the [lineage](super::lineage) as inputs of the column without a name, which
 //! no table has and cluster version 6 therefore ignores.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::cursor::Cursor;
 use super::filter::shadow;
 use super::history::State;
 use super::lineage::{Origin, folded};
-use super::{Author, Ddl, DdlKind, Definition, History, Name, Renames, Statement, fold_case};
+use super::{
+    Author, Ddl, DdlKind, Definition, History, Name, Renames, Statement, fold_case,
+    is_system_database,
+};
 
 /// Limit on the tables that one `CREATE TABLE ... SELECT` is taken to copy.
 const ORIGINALS_MAX: usize = 64;
 
-/// More tables with the same columns are shards or periods rather than copies.
+/// More tables with the same columns are shards or periods rather than copies, and a column of more tables
+/// says nothing about where its values are from.
 const TWINS_MAX: usize = 8;
 
 /// Limit on the tables of a database that are compared with each new one.
@@ -74,16 +78,29 @@ impl Renames {
                     return;
                 }
                 self.note_table(number, table, before);
+                let is_new = before.is_new_name(table);
                 // A dump has the layout of SHOW CREATE TABLE.
-                let is_dump = statement.author != Author::Client && before.is_new_name(table);
-                if (statement.is_filled || is_dump)
+                let is_dump = is_new && statement.author != Author::Client;
+                let namesakes = if is_new {
+                    before.namesakes(table)
+                } else {
+                    Vec::new()
+                };
+                if (statement.is_filled || is_dump || !namesakes.is_empty())
                     && let Some(created) = before.created(table, *body, statement)
                 {
-                    let originals = if statement.is_filled {
-                        before.possible_originals(&table.0, &created)
-                    } else {
-                        before.twins(table, &created)
-                    };
+                    let columns = column_names(&created);
+                    let mut originals =
+                        Vec::from_iter(namesakes.into_iter().filter_map(|(name, other)| {
+                            let others = column_names(other);
+                            let is_part = columns.len() > 1 && columns.is_subset(&others);
+                            (is_part || others.is_subset(&columns)).then_some(name)
+                        }));
+                    if statement.is_filled {
+                        originals.extend(before.possible_originals(&table.0, &columns));
+                    } else if is_dump {
+                        originals.extend(before.twins(table, &created));
+                    }
                     for original in originals {
                         self.lineage
                             .add(number, table, Origin::Copy(original.clone()));
@@ -167,26 +184,62 @@ impl History {
     }
 
     /// The binlog does not have the query of a `CREATE TABLE ... SELECT`. Returns the tables that have all of
-    /// its columns, or all of whose columns it has, those of the same database first.
-    fn possible_originals(&self, database: &str, created: &Definition) -> Vec<&Name> {
-        let columns = column_names(created);
-        let is_possible = |other: &Definition| {
+    /// its columns, all of whose columns it has, or that share a rare one, those of the same database first.
+    fn possible_originals(&self, database: &str, columns: &BTreeSet<String>) -> Vec<&Name> {
+        let mut names = Vec::new();
+        let mut holders = BTreeMap::<&String, Vec<&Name>>::new();
+        for (name, other) in self
+            .definitions()
+            .filter_map(|(name, one)| Some((name, one?)))
+        {
             let others = column_names(other);
             let key = other.key_names().unwrap_or_default();
-            // Almost every table has an `id`.
-            let shares_values = columns
-                .intersection(&others)
-                .any(|name| !key.contains(name));
-            columns == others
-                || shares_values && (columns.is_subset(&others) || others.is_subset(&columns))
-        };
-        let possible = self
-            .definitions()
-            .filter(|(_, definition)| definition.is_some_and(is_possible));
-        let mut names = Vec::from_iter(possible.map(|(name, _)| name));
-        names.sort_by_key(|name| name.0 != database);
+            // The server's own tables have many commonplace names, and almost every table has an `id`.
+            let is_value = |column: &&String| {
+                others.contains(*column)
+                    && *column != "id"
+                    && !key.contains(column)
+                    && !is_system_database(&name.0)
+            };
+            let shared = Vec::from_iter(columns.iter().filter(is_value));
+            let is_part = columns.is_subset(&others) || others.is_subset(columns);
+            if *columns == others || is_part && !shared.is_empty() {
+                names.push(name);
+            }
+            for column in shared {
+                holders.entry(column).or_default().push(name);
+            }
+        }
+        names.extend(
+            holders
+                .into_values()
+                .filter(|all| all.len() <= TWINS_MAX)
+                .flatten(),
+        );
+        names.sort_by_key(|name| (name.0 != database, *name));
+        names.dedup();
         names.truncate(ORIGINALS_MAX);
         names
+    }
+
+    /// Returns the tables that a new one is named after, as `cards_old` and `old.cards` are after `cards`.
+    fn namesakes(&self, (database, table): &Name) -> Vec<(&Name, &Definition)> {
+        let known = |database: &str, table: &str| {
+            let key = self.key(&(database.to_owned(), table.to_owned()));
+            let (name, states) = self.tables.get_key_value(&key)?;
+            Some((name, states.last()?.1.known()?)).filter(|_| !is_system_database(database))
+        };
+        let databases = self.databases.keys().take(COMPARED_MAX);
+        let elsewhere = databases.filter_map(|other| known(other, table));
+        let mut found = Vec::from_iter(elsewhere.take(TWINS_MAX + 1));
+        if found.len() > TWINS_MAX {
+            found.clear();
+        }
+        let parts = table
+            .match_indices('_')
+            .flat_map(|(at, _)| [&table[..at], &table[at + 1..]]);
+        found.extend(parts.filter_map(|part| known(database, part)));
+        found
     }
 
     /// Returns the other tables of a database that have the same columns in the same order.

@@ -89,6 +89,8 @@ pub struct Known {
     stored: Option<ServerCa>,
     /// The key that this process saw first. It applies until the log has one.
     first: Option<CaKey>,
+    /// The key that it sent in the latest handshake.
+    offered: Option<CaKey>,
     /// What was wrong with its certificate at the latest login.
     problem: Option<String>,
 }
@@ -147,6 +149,7 @@ impl KnownServers {
             Issuer::SelfSigned(key) => Some(key),
             Issuer::Unknown => None,
         };
+        self.entries(server).for_each(|known| known.offered = sent);
         let (mut has_key, mut is_exempt) = (false, false);
         for servers in self.0.values() {
             let Some(known) = servers.get(server) else {
@@ -172,6 +175,13 @@ impl KnownServers {
             None if is_exempt => Trust::Exempt,
             None => Trust::NoCa,
         }
+    }
+
+    /// Returns the key of a server's latest handshake, and forgets it.
+    pub fn take_offered(&mut self, server: &Server) -> Option<CaKey> {
+        self.entries(server)
+            .filter_map(|known| known.offered.take())
+            .last()
     }
 
     /// Expects this key at an address, unless the log has another one.

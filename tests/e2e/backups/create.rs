@@ -300,6 +300,12 @@ fn slow_server_that_is_known_to_differ_is_backed_up_only_by_force() {
         .node()
         .wait_output(&["candidates", "list"], "Differs from the source");
 
+    stage.node().succeeds(&["candidates", "remove", &address]);
+    assert!(stage.node().command(&add, Some(REPL)).1);
+    stage
+        .node()
+        .wait_output(&["candidates", "list"], "Differs from the source");
+
     let create = format!("backups create {}", host(&replica));
     stage.operator.run(&create).expect(1, "--force");
     assert_eq!(stage.backup_objects(), [""; 0]);

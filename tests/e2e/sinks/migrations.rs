@@ -17,7 +17,11 @@ use super::webhook::listen;
 use super::{run, wait_delivered, words};
 
 /// Each keeps the columns `id` and `{secret}` in the table `{t}`. `{n}` is a new number.
-const REVEALING: [&str; 14] = [
+const REVEALING: [&str; 17] = [
+    "CREATE TABLE {t}_part{n} (id INT PRIMARY KEY, {secret} VARCHAR(40)); {copy {t}_part{n}}",
+    "CREATE TABLE vault_{n} (id INT PRIMARY KEY, pan TEXT, at DATE); \
+     INSERT INTO vault_{n} (id, pan) SELECT * FROM vault",
+    "CREATE TABLE dated{n} (PRIMARY KEY (n)) AS SELECT id AS n, pan, CURDATE() AS day FROM vault",
     "CREATE TABLE whole{n} (PRIMARY KEY (id)) AS SELECT * FROM {t}",
     "CREATE TABLE part{n} (PRIMARY KEY (id)) AS SELECT id, {secret} FROM {t}; RENAME TABLE part{n} TO p{n}",
     "CREATE TABLE cards{n} LIKE vault; INSERT INTO cards{n} SELECT * FROM vault; \

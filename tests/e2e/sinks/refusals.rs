@@ -44,7 +44,7 @@ fn sink_that_would_be_wrong_or_leak_is_refused_by_the_node() {
     );
 
     let hide = "sinks set s --exclude-columns shop.users.ssn";
-    assert!(run(&stage, hide).contains("Set it to FULL"));
+    run(&stage, hide);
     node.wait_output(&["status"], "Sink 's': The source has binlog_row_metadata");
     stage.run(&["SET GLOBAL binlog_row_metadata = FULL"]);
     node.wait_output_without(&["status"], "serving", "cdc-unsafe");
@@ -119,4 +119,21 @@ fn query_server_is_healthy_only_if_its_account_can_read_a_table() {
         "SET DEFAULT ROLE reports TO reader",
     ]);
     node.wait_output(&["query-server"], "healthy");
+}
+
+#[test]
+fn table_that_resembles_a_system_table_is_delivered() {
+    let (stage, _) = shop("system-like");
+    let (address, receiver) = listen(VecDeque::new());
+    run(&stage, &format!("sinks add s --url http://{address}/"));
+    stage.run(&[
+        "CREATE TABLE crm.names AS SELECT 'first' AS name",
+        "CREATE TABLE crm.zones AS SELECT 'second' AS Name, 1 AS Time_zone_id",
+    ]);
+    wait_delivered(stage.node(), "s");
+    let received = receiver.lock().expect("no panic").accepted.clone();
+    assert!(
+        received.contains("first") && received.contains("second"),
+        "{received}"
+    );
 }

@@ -236,6 +236,8 @@ fn consumer_adds_and_rereads_tables_and_follows_ddl() {
         node.succeeds(&wider)
             .contains(r#""table":"bytes","op":"read""#)
     );
+    node.succeeds(&[&full[..], &["--tables=k.bytes"]].concat());
+    node.refuses(&wider, "did not cover all of k.n");
 
     node.succeeds(&["consumers", "snapshot", "c", "--tables", "k.n"]);
     let resume = ["changes", "--consumer=c", "--save", "--until=latest"];

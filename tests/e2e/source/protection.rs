@@ -66,6 +66,11 @@ fn password_is_withheld_from_another_ca_until_that_is_accepted() {
     let error = wait_error(node, "the password was not sent");
     wait_alert(node, "server-unverified", true);
 
+    let address = format!("127.0.0.1:{}", source.port());
+    node.refuses(
+        &["source", "accept-ca", &address, &"0".repeat(64)],
+        "sends another CA",
+    );
     follow_advice(node, &error);
     cluster.wait_source("streaming");
     wait_alert(node, "server-unverified", false);

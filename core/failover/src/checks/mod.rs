@@ -115,7 +115,8 @@ pub(crate) fn candidate(topology: Topology<'_>, server: &Server) -> Checks {
     if let Some(tables) = topology.view.differing_tables(server) {
         let text = format!(
             "Differs from the source in {tables}. Rebuild it, or repair it and run `kingbus replicas \
-             compare {server}`."
+             compare {server}`. If the source is lost, `kingbus switchover {server} --force` promotes it \
+             anyway."
         );
         checks.block(CheckCode::RowsDiffer, text);
     }

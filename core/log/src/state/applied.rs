@@ -370,10 +370,12 @@ impl Applied {
                 self.catalog.accounts.change(*by, *number, change);
             }
             Command::ChangeFailover { change, .. } if self.rules().has_safeguards => {
-                self.catalog.change_failover_with_safeguards(change)
+                self.keeping_differences(|catalog| catalog.change_failover_with_safeguards(change))
             }
             Command::ChangeFailover { change, .. } => self.catalog.failover_state.change(change),
-            Command::Safeguard { change, .. } => self.catalog.change_safeguard(change),
+            Command::Safeguard { change, .. } => {
+                self.keeping_differences(|catalog| catalog.change_safeguard(change))
+            }
             Command::SetIntents(intents) => {
                 self.catalog.failover_state.switch = None;
                 self.catalog.failover_state.intents = (**intents).clone();

@@ -5,9 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use kingbus_binlog::gtid::Gtid;
 use serde::{Deserialize, Serialize};
 
+use super::applied::Applied;
 use super::catalog::{Catalog, SourceDefinition};
-use super::failover_state::{FailoverChange, Server};
+use super::failover_state::{CANDIDATES_MAX, FailoverChange, Server};
 use super::intents::Cause;
+use super::stored::DIFFERENCES_VERSION;
 use super::verification::{CaKey, ChannelCa, ServerCa};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -146,6 +148,20 @@ impl Safeguards {
             let differing = self.differing_tables.remove_entry(source);
             self.forget(source);
             self.differing_tables.extend(differing);
+        }
+    }
+}
+
+impl Applied {
+    /// Makes a change without forgetting how a former candidate differs, because it may be added again.
+    pub(super) fn keeping_differences(&mut self, change: impl FnOnce(&mut Catalog)) {
+        let mut before = self.catalog.safeguards.differing_tables.clone();
+        change(&mut self.catalog);
+        if self.cluster_version >= DIFFERENCES_VERSION {
+            let known = self.catalog.servers();
+            before.retain(|server, _| !known.contains(server));
+            let removed = before.into_iter().take(CANDIDATES_MAX);
+            self.catalog.safeguards.differing_tables.extend(removed);
         }
     }
 }

@@ -94,6 +94,8 @@ impl Node {
     fn command_applied(&mut self, command: &Command) {
         let is_configured = match command {
             Command::Cdc { change, .. } => matches!(**change, CdcChange::SetQueryServer(_)),
+            // A named stream's first source comes from the registry, after its login has been checked.
+            Command::SetSource { .. } if self.state.applied.catalog.identity.is_none() => true,
             _ => matches!(
                 command,
                 Command::SetSource { by: 1.., .. }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::pattern::{parse, split_list};
-use super::{InvalidPattern, Selection, Treatment};
+use super::{InvalidPattern, Selection, TablePattern, Treatment};
 use crate::{History, Name};
 
 impl Selection {
@@ -25,6 +25,15 @@ impl Selection {
         let mut misspelled = Vec::from_iter(misspelled);
         if privileges.is_all() {
             misspelled.extend(self.misspelled_under_wildcards(history));
+            let patterns = self
+                .excluded
+                .iter()
+                .chain(self.columns.iter().map(|rule| &rule.table));
+            misspelled.extend(
+                patterns
+                    .filter(|one| one.is_misspelled(history))
+                    .map(TablePattern::text),
+            );
         }
         misspelled
     }
@@ -36,8 +45,8 @@ impl Selection {
             .into_iter()
             .next()?;
         Some(format!(
-            "{name} does not exist. Check its spelling and case. For a future table or column, end the \
-             pattern with *"
+            "{name} does not exist. Check its spelling and case. For a future database, table or column, \
+             end its name with *"
         ))
     }
 
@@ -45,7 +54,7 @@ impl Selection {
     pub fn revealing_typo(mut self, history: &History) -> Option<String> {
         self.columns.retain(|rule| {
             let is_missing = |name| history.never_had(&name, None);
-            rule.treatment != Treatment::Include || rule.table.literal().is_some_and(is_missing)
+            rule.treatment != Treatment::Include || rule.table.literal().is_none_or(is_missing)
         });
         self.spelling_error(history)
     }
@@ -58,13 +67,11 @@ impl Selection {
         let misspelled = wide.filter_map(|rule| {
             let column = rule.column.literal()?;
             let matches = |(database, table): &Name| rule.table.matches(database, table);
-            let edits_max = if column.len() > 7 { 2 } else { 1 };
-            let is_similar =
-                |name: &str| strsim::osa_distance(&name.to_lowercase(), column) <= edits_max;
             let tables = history.tables().filter(|(name, _)| matches(name));
             let mut columns = tables.flat_map(|(_, columns)| columns.unwrap_or_default());
-            (!history.may_have_had_column(matches, column) && columns.any(is_similar))
-                .then(|| format!("{}.{column}", rule.table.text()))
+            (!history.may_have_had_column(matches, column)
+                && columns.any(|name| is_similar(name, column)))
+            .then(|| format!("{}.{column}", rule.table.text()))
         });
         misspelled.collect()
     }
@@ -156,6 +163,38 @@ impl Selection {
     }
 }
 
+impl TablePattern {
+    /// Whether one part has a wildcard, and the other has never existed but resembles a name that does.
+    fn is_misspelled(&self, history: &History) -> bool {
+        if self.literal().is_some()
+            || history
+                .tables()
+                .any(|(name, _)| self.matches(&name.0, &name.1))
+        {
+            return false;
+        }
+        let mut meant = Vec::new();
+        for ((database, table), _) in history.tables() {
+            if let Some(own) = self
+                .database
+                .literal()
+                .filter(|own| is_similar(database, own))
+            {
+                meant.push((own.to_owned(), table.clone()));
+            } else if let Some(own) = self.table.literal().filter(|own| is_similar(table, own)) {
+                meant.push((database.clone(), own.to_owned()));
+            }
+        }
+        meant.retain(|(database, table)| self.matches(database, table));
+        !meant.is_empty() && meant.iter().all(|name| history.never_had(name, None))
+    }
+}
+
+fn is_similar(name: &str, typed: &str) -> bool {
+    let edits_max = if typed.len() > 7 { 2 } else { 1 };
+    strsim::osa_distance(&name.to_lowercase(), &typed.to_lowercase()) <= edits_max
+}
+
 fn exposure(treatment: &Treatment) -> u8 {
     match treatment {
         Treatment::Exclude | Treatment::Constant(_) => 0,
@@ -210,6 +249,32 @@ mod tests {
             let misspelled = select("!d.t", "d.t.ssn").misspelled(&history, &Selection::default());
             assert_eq!(misspelled, [""; 0], "{statement}");
         }
+    }
+
+    #[test]
+    fn name_beside_a_wildcard_is_misspelled_if_it_resembles_another() {
+        let mut history = tracked(&[("cards", "id INT"), ("card5", "id INT")]);
+        ddl(&mut history, 12, "DROP TABLE card5");
+        for (tables, columns, is_misspelled) in [
+            ("!*.crads", "", true),
+            ("!D.*", "", true),
+            ("", "dd.*.id", true),
+            ("!*.cards,!d.*", "", false),
+            ("!*.card5", "", false),
+            ("!*.crads*,!dd*.*,!test.*,!*.secrets", "", false),
+        ] {
+            let selection: Selection = tables.parse().expect("valid");
+            let error = selection
+                .only_columns(columns)
+                .expect("valid")
+                .revealing_typo(&history);
+            assert_eq!(error.is_some(), is_misspelled, "{tables} {columns}");
+        }
+        assert!(
+            Selection::default()
+                .with_masks("d.t.a=x;d.t.b=x", "")
+                .is_err()
+        );
     }
 
     #[test]

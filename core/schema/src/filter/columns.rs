@@ -72,6 +72,11 @@ impl Selection {
                 !is_quoted && c == '='
             });
             match constant {
+                Some((_, text)) if text.contains(';') && text.contains('=') => {
+                    return Err(InvalidPattern(format!(
+                        "separate the masks in {item} with commas"
+                    )));
+                }
                 Some((pattern, text)) => {
                     self.add_rule(pattern, Treatment::Constant(text.trim().to_owned()))?
                 }
@@ -170,10 +175,11 @@ impl Selection {
             }
         }
         let namesakes = self.namesake_rules(table).filter_map(|rule| {
+            let later = self.later_names_of(rule);
             let name = names
                 .iter()
                 .chain(&inputs)
-                .find(|name| rule.column.matches(name))?;
+                .find(|name| rule.column.matches(name) || later.contains(*name))?;
             (!is_named).then(|| (&rule.treatment, format!("{}.{name}", rule.table.text())))
         });
         for other in

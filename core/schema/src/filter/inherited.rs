@@ -134,6 +134,15 @@ impl Selection {
         })
     }
 
+    /// Returns the names that the column of a rule without wildcards has been renamed to.
+    pub(super) fn later_names_of(&self, rule: &ColumnRule) -> BTreeSet<String> {
+        let Some((table, column)) = rule.table.literal().zip(rule.column.literal()) else {
+            return BTreeSet::new();
+        };
+        self.renames
+            .later_column_names(&self.names_after(&table, 0), column, 0)
+    }
+
     /// Whether a table's columns get the rules of other tables by their names.
     pub fn may_inherit_by_name(&self, table: &Name) -> bool {
         self.has_column_rules() && self.namesake_rules(table).next().is_some()
@@ -280,6 +289,15 @@ mod tests {
     }
 
     #[test]
+    fn new_table_hides_a_column_with_a_later_name_of_a_hidden_one() {
+        let history =
+            history_after("ALTER TABLE cards CHANGE pan digits TEXT; CREATE TABLE x (digits TEXT)");
+        assert!(
+            selection("", "d.cards.pan", &history, u64::MAX).excludes_column("d", "x", "digits")
+        );
+    }
+
+    #[test]
     fn column_list_covers_a_table_that_is_created_from_a_query() {
         let history = history_after("CREATE TABLE x (id INT, holder TEXT) SELECT");
         let mut rules = Selection::default()
@@ -319,6 +337,32 @@ mod tests {
             ),
             ("CREATE TABLE `x` (id INT, pan TEXT)", "x", false),
             ("CREATE TABLE x (id INT) SELECT", "x", false),
+            ("CREATE TABLE x (holder TEXT, at DATE) SELECT", "x", true),
+            (
+                "CREATE TABLE y (id INT, holder TEXT) SELECT; CREATE TABLE x (id INT) SELECT",
+                "x",
+                false,
+            ),
+            (
+                "CREATE TABLE cards_2 (id INT, pan TEXT, holder TEXT, at DATE)",
+                "cards_2",
+                true,
+            ),
+            (
+                "CREATE TABLE old_cards (holder TEXT, id INT, pan TEXT)",
+                "old_cards",
+                true,
+            ),
+            (
+                "CREATE TABLE cards_part (id INT, pan TEXT)",
+                "cards_part",
+                true,
+            ),
+            (
+                "CREATE TABLE cards_used (id INT, at DATE)",
+                "cards_used",
+                false,
+            ),
             ("CREATE TABLE x (id INT, item TEXT) SELECT", "x", false),
             ("RENAME TABLE cards TO named", "named", false),
             ("RENAME TABLE orders TO x, tmp TO orders", "orders", false),

@@ -103,8 +103,8 @@ pub fn of_row_metadata(selection: &Selection, evidence: &Evidence) -> Option<Str
 }
 
 /// Whether a sink is unsafe until there is a schema history.
-pub fn needs_history(config: &Config) -> bool {
-    hides_by_name(config) || has_defaults_in_keys(config)
+pub fn needs_history(Config { settings, .. }: &Config) -> bool {
+    is_set(&settings.exclude_columns) || is_set(&settings.mask_columns)
 }
 
 fn of_source((config, selection): Subject<'_>, evidence: &Evidence) -> Vec<Risk> {
@@ -154,15 +154,7 @@ fn of_source((config, selection): Subject<'_>, evidence: &Evidence) -> Vec<Risk>
 fn unenforceable_rules(config: &Config, evidence: &Evidence) -> Option<Risk> {
     let text = "Without a schema history, a typo or a generated column can reveal a hidden column. Grant \
                 REFERENCES ON *.* to the replication account, or use only --include-columns.";
-    (evidence.history.is_none() && hides_by_name(config)).then(|| Risk::Unsafe(text.to_owned()))
-}
-
-fn hides_by_name(Config { settings, .. }: &Config) -> bool {
-    is_set(&settings.exclude_columns) || is_set(&settings.mask_columns)
-}
-
-fn has_defaults_in_keys(config: &Config) -> bool {
-    config.stream.is_debezium_compatible && config.stream.with_schema
+    (evidence.history.is_none() && needs_history(config)).then(|| Risk::Unsafe(text.to_owned()))
 }
 
 fn is_set(setting: &Option<String>) -> bool {
@@ -175,10 +167,10 @@ fn without_history(config: &Config) -> Vec<Risk> {
         "There is no schema history, so foreign key cascades go unnoticed, and columns have names only \
          with binlog_row_metadata = FULL. {remedy}"
     ))];
-    if has_defaults_in_keys(config) {
-        risks.push(Risk::Unsafe(format!(
+    if config.stream.is_debezium_compatible && config.stream.with_schema {
+        risks.push(Risk::Advice(format!(
             "Schemas have no column defaults until there is a schema history. The keys of a table with a \
-             default in its primary key would change then. {remedy}"
+             default in its primary key will change then, which makes it stale. {remedy}"
         )));
     }
     risks
@@ -383,7 +375,6 @@ mod tests {
             (RULE, "", true, ""),
             (RULE, "", false, "generated column"),
             (LIST, "", false, ""),
-            (r#","debezium_compatible":true"#, "", false, "would change"),
         ] {
             let text = refusal(settings, None, variable, has_history);
             assert!(

@@ -32,7 +32,8 @@ const DEFAULTS: [(&str, &str); 16] = [
     ("replica_type_conversions", ""),
     ("tls_version", "TLSv1.2,TLSv1.3"),
 ];
-const DEFAULTS_8: [(&str, &str); 2] = [
+const DEFAULTS_8: [(&str, &str); 3] = [
+    ("binlog_encryption", "OFF"),
     ("binlog_row_metadata", "MINIMAL"),
     ("persisted_globals_load", "ON"),
 ];

@@ -62,6 +62,9 @@ pub(crate) enum RowIndexCommand {
     Unset(NodeArgs),
 }
 
+pub(super) const START_PURGED: &str =
+    "The binlog starts after the time in --since, so earlier changes are missing.";
+
 impl HistoryArgs {
     pub(crate) fn run(self) -> Result<()> {
         let request: Request<RowHistory> = endpoints::ROW_HISTORY.query(&HistoryQuery {
@@ -139,6 +142,7 @@ fn doubt(history: &RowHistory, has_end: bool) -> Option<String> {
         );
     }
     match &history.as_of {
+        None if history.start_purged => Some(START_PURGED.to_owned()),
         Some(state) if state.uncertain => Some(
             "The row may have differed, because of DDL, a statement-format write, a partial row image or an \
              unlogged cascade."

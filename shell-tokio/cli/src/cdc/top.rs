@@ -7,9 +7,11 @@ use kingbus_admin_api::inspection::TopQuery;
 use kingbus_api::inspection::{TableChanges, Top, TopConnection, TopTransaction};
 use kingbus_base::text::printable;
 
+use super::history::START_PURGED;
 use crate::client::node_args::NodeArgs;
 use crate::client::response;
 use crate::status::text::table;
+use crate::terminal::warning::{Warning, warn};
 
 /// How many of a transaction's tables are shown.
 const TABLES_MAX: usize = 5;
@@ -40,7 +42,12 @@ impl TopArgs {
             tables: self.tables,
             limit: Some(self.limit),
         });
-        response(self.node.client()?.scan(&request)?, text)
+        response(self.node.client()?.scan(&request)?, |top: Top| {
+            if top.start_purged {
+                warn(Warning::Incomplete(START_PURGED.to_owned()));
+            }
+            text(top)
+        })
     }
 }
 
@@ -51,6 +58,7 @@ fn text(
         uncounted,
         connections,
         unrelated_statements,
+        ..
     }: Top,
 ) -> String {
     let mut text = "No rows changed in this range.\n".to_owned();

@@ -24,6 +24,9 @@ use super::legacy;
 /// The cluster version that introduced the CAs of servers and channels.
 pub(super) const CAS_VERSION: Version = Version(7);
 
+/// The cluster version from which a removed candidate's differences are kept.
+pub(crate) const DIFFERENCES_VERSION: Version = Version(7);
+
 /// A value that contains an applied state: a base, a checkpoint or the start of a log.
 pub(crate) trait State: Sized {
     type V1: DeserializeOwned + Into<Self>;

@@ -89,7 +89,13 @@ async fn begin(
         .identity
         .as_ref()
         .and_then(|source| SourceTraits::of(&source.variables).folds_case);
-    check_privileges(&wanted.filter, &wanted.privileges, folds_case)?;
+    let mut privileges = wanted.privileges.clone();
+    if privileges.has_exclusions()
+        && let Ok(Some(history)) = port.tracker.current(&node).await
+    {
+        privileges.follow_renames(history.renames(), u64::MAX);
+    }
+    check_privileges(&wanted.filter, &privileges, folds_case)?;
     let (streams, began) = (port.streams_for(&caller).await?, Instant::now());
     let consumer = asked.consumer.as_deref();
     let resumption = Resumption {
@@ -128,12 +134,15 @@ async fn begin(
             .await?;
     }
     if let Some(name) = consumer.filter(|_| asked.snapshot) {
-        match catalog.cdc.snapshot_tables.get(name) {
-            Some(first) if !start.starts_snapshot => {
-                let state = catalog.cdc.consumers.get(name).cloned().unwrap_or_default();
-                check_snapshot_covers(&wanted.filter, name, first, &state.tables, folds_case)?;
-            }
-            Some(_) | None => record_snapshot_tables(&node, name, asked).await?,
+        let recorded = catalog.cdc.snapshot_tables.get(name);
+        if let Some(first) = recorded.filter(|_| !start.starts_snapshot) {
+            let state = catalog.cdc.consumers.get(name).cloned().unwrap_or_default();
+            check_snapshot_covers(&wanted.filter, name, first, &state.tables, folds_case)?;
+        }
+        // A table that is dropped from the selection misses changes, so it is no longer covered.
+        let tables = asked.tables.clone().unwrap_or_default();
+        if recorded != Some(&tables) {
+            record_snapshot_tables(&node, name, tables).await?;
         }
     }
     let reader = Reader {
@@ -151,9 +160,8 @@ async fn begin(
 async fn record_snapshot_tables(
     node: &NodeHandle,
     consumer: &str,
-    asked: &WantedChanges,
+    tables: String,
 ) -> Result<(), Refusal> {
-    let tables = asked.tables.clone().unwrap_or_default();
     match node
         .change_cdc(CdcChange::SetSnapshotTables(consumer.to_owned(), tables))
         .await

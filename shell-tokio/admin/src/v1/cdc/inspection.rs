@@ -41,7 +41,7 @@ pub(crate) async fn top(
     let limit = Some(query.limit.unwrap_or(10))
         .filter(|limit| (1..=TOP_MAX).contains(limit))
         .ok_or(format!("limit: must be 1 to {TOP_MAX}"))?;
-    let range = range(
+    let (range, is_cut) = range(
         &streams,
         query.since.as_deref().or(Some("1 hour ago")),
         query.until.as_deref(),
@@ -60,6 +60,7 @@ pub(crate) async fn top(
         Ok(())
     })
     .await?;
+    top.start_purged = is_cut && query.since.is_some();
     Ok(Json(top))
 }
 
@@ -92,7 +93,8 @@ pub(crate) async fn history(
     } else {
         super::freshness::check_for_reader(&streams).await?
     };
-    let wanted = range(&streams, query.since.as_deref(), query.until.as_deref()).await?;
+    let (wanted, start_purged) =
+        range(&streams, query.since.as_deref(), query.until.as_deref()).await?;
     let as_of = match &query.as_of {
         Some(text) => Some(last(&streams, "as_of", text).await?),
         None => None,
@@ -162,6 +164,7 @@ pub(crate) async fn history(
     Ok(Json(RowHistory {
         indexed,
         stale,
+        start_purged,
         first_scn: Scn(*wanted.start()),
         ..history
     }))
@@ -225,31 +228,30 @@ async fn scan(
     read_lines(streams.scan(reader, *range.start(), options).await?, line).await
 }
 
-/// Returns the numbers of the stored transactions between two positions.
+/// Returns the numbers of the stored transactions between two positions, and whether purged ones may be too.
 async fn range(
     streams: &Streams,
     since: Option<&str>,
     until: Option<&str>,
-) -> Result<RangeInclusive<u64>, Failure> {
-    let first = match since {
-        Some(text) => {
-            first(streams, &change_range::parse("since", text)?)
+) -> Result<(RangeInclusive<u64>, bool), Failure> {
+    let (first, is_cut) = match since {
+        Some(text) => first(streams, &change_range::parse("since", text)?).await?,
+        None => (
+            streams
+                .node
+                .current_status()
                 .await?
-                .0
-        }
-        None => streams
-            .node
-            .current_status()
-            .await?
-            .first_scn
-            .number()
-            .max(1),
+                .first_scn
+                .number()
+                .max(1),
+            false,
+        ),
     };
     let last = last(streams, "until", until.unwrap_or("latest")).await?;
     if first > last + 1 {
         return Err("the range ends before it starts. Check `since` and `until`".into());
     }
-    Ok(first..=last)
+    Ok((first..=last, is_cut))
 }
 
 /// Returns the number of the first transaction at or after a position, and whether purged ones may be too.
@@ -279,7 +281,7 @@ async fn last(streams: &Streams, parameter: &str, text: &str) -> Result<u64, Fai
     match first(streams, &position).await? {
         (_, true) => Err(Refusal::new(
             ErrorCode::Purged,
-            format!("{parameter}: the stored binlog starts later"),
+            format!("{parameter}: the binlog of that time has been purged. See `kingbus binlogs`"),
         )
         .into()),
         (number, false) => Ok(number - u64::from(is_boundary(&position))),

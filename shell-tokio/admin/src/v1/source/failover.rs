@@ -17,12 +17,14 @@ use kingbus_api::states::SourceState;
 use kingbus_api::status::{SourceStatus, Status};
 use kingbus_base::invalid::InvalidValue;
 use kingbus_failover::{Request, Switchover};
+use kingbus_ingest::check;
 use kingbus_log::state::failover_state::{Candidate, FailoverChange, NamedPolicy, Server};
 use kingbus_log::state::safeguards::ComparisonResult;
 use kingbus_log::state::verification::CaKey;
 use kingbus_platform::config::new_source::NewSource;
 use kingbus_platform::config::user_input;
-use tokio::time::{Instant, sleep};
+use kingbus_sql_client::known_servers;
+use tokio::time::{Instant, sleep, timeout};
 use tracing::info;
 
 use super::precheck::{self, PrecheckQuery};
@@ -292,8 +294,30 @@ pub(crate) async fn accept_ca(port: Port, body: JsonBody<NewCa>) -> Result<Json<
     let server = server(&body.server).map_err(bad_request)?;
     let key: CaKey = body.fingerprint.parse().map_err(bad_request)?;
     info!("request to accept the CA {key} for {server}");
+    if offered_ca(&port, &server)
+        .await?
+        .is_some_and(|offered| offered != key)
+    {
+        return Err(bad_request(format!(
+            "fingerprint: {server} sends another CA than that. Copy the fingerprint from its alert"
+        )));
+    }
     port.done(|node| async move { node.accept_ca(server, key).await })
         .await
+}
+
+/// Returns the self-signed CA that a server sends now, if it responds.
+async fn offered_ca(port: &Port, server: &Server) -> Result<Option<CaKey>, Response> {
+    const TIMEOUT: Duration = Duration::from_secs(5);
+    let catalog = port.catalog().await?;
+    let mut all = catalog.definitions().cloned().chain(catalog.query_server());
+    let Some(definition) = all.find(|one| one.server() == *server) else {
+        return Ok(None);
+    };
+    known_servers::lock().take_offered(server);
+    // The login is expected to fail, after the handshake.
+    let _ = timeout(TIMEOUT, check::check(&definition, &port.keys)).await;
+    Ok(known_servers::lock().take_offered(server))
 }
 
 pub(crate) async fn record_comparison(
