@@ -201,3 +201,18 @@ fn truncated_history_is_an_error() {
         .node()
         .refuses(&["history", "d.t", "1"], "some of it is left out");
 }
+
+#[test]
+fn slow_search_from_before_the_stored_binlog_is_incomplete() {
+    let stage = Stage::start("history-purged", 1, Versions::all(Version::V8_4), &[]);
+    stage.run(&["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY)"]);
+    stage.source.run(&["FLUSH BINARY LOGS"]);
+    stage.run(&["INSERT INTO d.t VALUES (1)"]);
+    let node = stage.node();
+    node.eventually(&["purge", "--before", &stage.source.newest_binlog()]);
+    for command in [&["history", "d.t", "1"][..], &["top"]] {
+        node.succeeds(command);
+        let since = [command, &["--since", "2020-01-01T00:00:00Z"]].concat();
+        node.refuses(&since, "earlier changes are missing");
+    }
+}

@@ -55,7 +55,7 @@ fn run_script(server: &Server, user: &str, script: &str) -> String {
     output.split("--------------\n").step_by(2).collect()
 }
 
-/// Runs `--apply` in the test's directory. Returns its output, and whether it has succeeded.
+/// Runs `--apply` in the test's directory. Returns its output, and whether it has run to the end.
 pub(crate) fn apply(stage: &Stage, port: u16, arguments: &[&str]) -> (String, bool) {
     let output = Command::new(binaries::kingbus())
         .args([
@@ -73,10 +73,36 @@ pub(crate) fn apply(stage: &Stage, port: u16, arguments: &[&str]) -> (String, bo
         .current_dir(stage.scratch.path())
         .output()
         .expect("kingbus runs");
-    (
-        String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned(),
-        output.status.success(),
-    )
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    let is_listed = [" Skipped ", " differ from their", " dangling reference(s)."]
+        .iter()
+        .any(|part| {
+            text.lines()
+                .any(|line| line.starts_with("Undid") && line.contains(part))
+        });
+    assert_eq!(output.status.code() == Some(3), is_listed, "{text}");
+    (text, output.status.success() || is_listed)
+}
+
+#[test]
+fn slow_script_is_not_run_twice_on_a_table_without_a_key() {
+    let stage = Stage::start("undo-twice", 1, Versions::all(Version::V8_4), &[]);
+    stage.run(&["CREATE DATABASE d", "CREATE TABLE d.t (n INT, b LONGBLOB)"]);
+    for (rows, change) in [
+        (
+            "(1, ''), (2, ''), (3, '')",
+            "UPDATE d.t SET n = 9 WHERE n = 3",
+        ),
+        ("(1, REPEAT('a', 300000))", "DO 0"),
+    ] {
+        stage.run(&["TRUNCATE d.t", &format!("INSERT INTO d.t VALUES {rows}")]);
+        let script = script(&stage, &[&stage.run(&["DELETE FROM d.t"])]);
+        assert!(!run_script(&stage.source, "root", &script).contains("ERROR"));
+        stage.source.run(&[change]);
+        let restored = rows_of(&stage.source, "t");
+        assert!(run_script(&stage.source, "root", &script).contains("--ignore repeats"));
+        assert!(rows_of(&stage.source, "t") == restored);
+    }
 }
 
 /// Returns the sorted rows of a table in the database `d`.

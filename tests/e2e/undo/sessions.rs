@@ -286,10 +286,7 @@ fn tables_without_a_key_are_not_scanned_for_each_row(stage: &Stage) {
     let printed = script(stage, &[&mistake]);
     undo(&mistake);
     let output = run_script(&stage.source, "root", &printed);
-    assert!(
-        output.contains("d.keyless already has the rows"),
-        "{output}"
-    );
+    assert!(output.contains("d.keyless already has rows"), "{output}");
     assert_eq!(rows_of(&stage.source, "keyless"), before);
     stage.run(&[
         "SET sql_log_bin = 0",

@@ -5,7 +5,7 @@ pub(crate) mod column;
 pub(crate) mod column_name;
 pub(crate) mod foreign_keys;
 mod remedies;
-mod removed_rows;
+pub(crate) mod removed_rows;
 pub(crate) mod repeats;
 pub(crate) mod table;
 mod usage;

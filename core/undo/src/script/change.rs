@@ -4,6 +4,7 @@ use super::session::UTC;
 use super::writer::{join, put, text};
 use crate::line::{Class, Image, Row, Type};
 use crate::plan::column::{Column, Role};
+use crate::plan::removed_rows::OMITTED;
 use crate::plan::table::Table;
 use crate::{Operation, Plan};
 
@@ -245,6 +246,17 @@ impl<'a> Change<'a> {
         join(out, " AND ", &self.table.identity, |out, column| {
             self.put_lookup(out, *column, image)
         });
+    }
+
+    /// Appends the condition that a row equals the old image of a sample, apart from its omitted values.
+    pub(super) fn put_sample(&self, out: &mut String) {
+        out.push_str("TRUE");
+        for &column in &self.table.identity {
+            if self.row.literal(column, Image::Old) != OMITTED {
+                out.push_str(" AND ");
+                self.put_lookup(out, column, Image::Old);
+            }
+        }
     }
 
     /// Appends the FROM and WHERE clauses that find the row by one of its images.

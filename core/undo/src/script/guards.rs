@@ -7,7 +7,7 @@ use kingbus_rows::sql;
 
 use super::change::Change;
 use super::writer::{Writer, join, text};
-use crate::line::{Image, Type};
+use crate::line::Type;
 use crate::plan::table::Table;
 use crate::{Obstacle, Plan, facts, server};
 
@@ -44,19 +44,13 @@ pub(super) fn put_repeats(writer: &mut Writer, plan: &Plan) {
     {
         let lines = table.usage.removed.lines();
         let changes = lines.filter_map(|line| Change::parse(plan, line));
-        let condition = text(|out| {
-            join(out, " AND ", changes, |out, change| {
-                out.push_str("EXISTS (SELECT 1");
-                change.put_from(out, Image::Old);
-                out.push(')');
-            })
-        });
-        if !condition.is_empty() {
+        let rows = text(|out| join(out, " OR ", changes, |out, change| change.put_sample(out)));
+        if !rows.is_empty() {
             let label = &table.label;
             writer.fail_if(
-                &condition,
+                &format!("EXISTS (SELECT 1 FROM {} WHERE {rows})", table.name),
                 &format!(
-                    "{label} already has the rows to restore. Unless this undo has run before, add \
+                    "{label} already has rows to restore. Unless this undo has run before, add \
                      --ignore repeats"
                 ),
             );

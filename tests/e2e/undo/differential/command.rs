@@ -74,6 +74,7 @@ impl Undo {
         }
         stage.catch_up();
         let (text, is_success) = stage.node().command(&arguments, None);
+        let is_success = is_success || text.contains("The undo has finished, but is incomplete");
         transcript.push(format!("$ kingbus {}\n{text}", arguments.join(" ")));
         let (Some(option), true) = (self.client_option, is_success) else {
             return Output {

@@ -12,6 +12,7 @@ use super::state_file::StateFile;
 use crate::client::note;
 use crate::terminal::output::done;
 use crate::terminal::progress;
+use crate::terminal::warning::{Warning, warn};
 
 /// Statements are sent together up to this size, so that round trips do not limit the speed.
 pub(super) const PACKET_BYTES: usize = 32 << 10;
@@ -217,5 +218,10 @@ fn report(
     done(
         &text,
         json!({ "undone": undone, "skipped": skipped, "differences": differences, "dangling": dangling }),
-    )
+    )?;
+    if skipped + differences + dangling > 0 {
+        let text = "The undo has finished, but is incomplete. Check the rows that it has listed.";
+        warn(Warning::Incomplete(text.to_owned()));
+    }
+    Ok(())
 }
