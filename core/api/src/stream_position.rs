@@ -3,7 +3,7 @@
 //! ```text
 //! 1207            after a transaction
 //! 1208/50         after line 50 of a transaction
-//! 1207~AQABAA     either of them, with snapshot progress and the XA mode
+//! 1207~AQABAA     either of them, with snapshot progress, the XA mode and a hash of the tables
 //! ```
 
 use std::collections::VecDeque;
@@ -39,10 +39,13 @@ pub struct Progress {
     /// How far the first job has come. It reads its tables in the order of their names.
     /// Without a job, an empty one records a cancellation.
     pub cursor: Option<Cursor>,
-    /// The XA mode of the stream that wrote the position. It is a last byte of the text, which
+    /// The XA mode of the stream that wrote the position. It is an extra byte of the text, which
     /// older nodes ignore. Their positions and the stored ones do not have it.
     #[serde(skip)]
     pub xa_at_commit: Option<bool>,
+    /// A hash of the patterns whose tables the consumer has in full. It follows the XA mode.
+    #[serde(skip)]
+    pub tables_hash: Option<u32>,
 }
 
 /// The rows that one snapshot reads.
@@ -159,7 +162,10 @@ impl Progress {
     /// Returns what follows the SCN in a position.
     pub fn suffix(&self) -> String {
         let mut bytes = postcard::to_extend(self, vec![FORMAT]).expect("it can be encoded");
-        bytes.extend(self.xa_at_commit.map(u8::from));
+        if let Some(xa_at_commit) = self.xa_at_commit {
+            bytes.push(xa_at_commit.into());
+            bytes.extend(self.tables_hash.into_iter().flat_map(u32::to_le_bytes));
+        }
         bytes.extend(kingbus_base::checksum::crc32c(&bytes).to_le_bytes());
         format!("~{}", URL_SAFE_NO_PAD.encode(bytes))
     }
@@ -171,6 +177,9 @@ impl Progress {
         let (progress, rest) = postcard::take_from_bytes(bytes.strip_prefix(&[FORMAT])?).ok()?;
         Some(Progress {
             xa_at_commit: rest.first().map(|mode| *mode != 0),
+            tables_hash: rest
+                .get(1..)
+                .and_then(|rest| rest.first_chunk().copied().map(u32::from_le_bytes)),
             ..progress
         })
     }

@@ -17,6 +17,7 @@
 mod catch_up;
 mod column_rules;
 mod connect;
+pub mod coverage;
 mod described_column;
 mod error;
 pub mod event;

@@ -1,7 +1,5 @@
 //! Decides where and how a consumer's stream starts, and finds the GTID set for an SCN.
 
-use std::collections::BTreeSet;
-
 use kingbus_api::dump::{DumpRequest, Gaps, ReaderKind};
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::search::FoundTransaction;
@@ -9,10 +7,9 @@ use kingbus_api::status::Status;
 use kingbus_api::stream_position::{Progress, StreamPosition};
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_binlog::scn::Scn;
-use kingbus_schema::Selection;
 
-use crate::StreamOptions;
 use crate::options::SnapshotOptions;
+use crate::{StreamOptions, coverage};
 
 /// Interval at which an idle consumer receives a heartbeat.
 pub const HEARTBEAT_MS: u64 = 1_000;
@@ -42,6 +39,8 @@ pub struct Resumption<'a> {
     pub consumer: Option<&'a str>,
     /// The named consumer's position, if it exists.
     pub stored: Option<StreamPosition>,
+    /// The table patterns of the request.
+    pub tables: &'a str,
     pub wants_snapshot: bool,
     pub snapshot_rate: Option<u64>,
     /// Whether the request gives the XA mode.
@@ -107,6 +106,10 @@ impl Resumption<'_> {
         }
         if let Some(progress) = &mut position.progress {
             progress.xa_at_commit = Some(options.xa_at_commit);
+            // The cluster knows the tables of a named consumer, which can also request more of them.
+            let covered = progress.tables_hash.filter(|_| self.consumer.is_none());
+            let hash = coverage::next_hash(covered, self.tables, self.wants_snapshot)?;
+            progress.tables_hash = Some(hash);
         }
         let is_until_latest = matches!(until, Until::Latest(_));
         let may_read = position.progress.is_some() || self.consumer.is_some();
@@ -130,39 +133,6 @@ impl Resumption<'_> {
             starts_snapshot,
             ends: is_until_latest && !may_read,
         })
-    }
-}
-
-/// Fails if a consumer resumes with a snapshot of more tables than it has had. `first` has the patterns of
-/// its full snapshot, and `later` those of its requests.
-pub fn check_snapshot_covers(
-    wanted: &Selection,
-    consumer: &str,
-    first: &str,
-    later: &BTreeSet<String>,
-    folds_case: Option<bool>,
-) -> Result<(), Refusal> {
-    let parse = |patterns: &str| {
-        patterns
-            .parse::<Selection>()
-            .unwrap_or_default()
-            .for_source(folds_case)
-    };
-    let is_missing = |tables: &String| {
-        let mut requests = later.iter().map(|patterns| parse(patterns));
-        !requests.any(|requested| parse(tables).gained_over(&requested).is_empty())
-    };
-    let added = wanted
-        .clone()
-        .for_source(folds_case)
-        .gained_over(&parse(first));
-    match added.iter().map(ToString::to_string).find(is_missing) {
-        Some(tables) => Err(Refusal::rejected(format!(
-            "The snapshot of consumer {consumer} did not cover all of {tables}, and is not repeated. Add \
-             those tables with `kingbus consumers snapshot {consumer} --tables`, or leave out --snapshot to \
-             get only their changes."
-        ))),
-        None => Ok(()),
     }
 }
 
@@ -298,25 +268,6 @@ mod tests {
     }
 
     #[test]
-    fn resumed_snapshot_covers_no_table_that_was_added_since() {
-        for (wanted, covered, is_covered) in [
-            ("shop.orders", "shop.*", true),
-            ("crm.*", "", true),
-            ("shop.*,crm.*", "shop.*", false),
-            ("shop.*,crm.*", "shop.* crm.*", true),
-            ("shop.*", "shop.*,!shop.log", false),
-            ("shop.*", "shop.*,!shop.log shop.log", true),
-            ("", "shop.*", false),
-        ] {
-            let mut patterns = covered.split(' ').map(str::to_owned);
-            let first = patterns.next().expect("it has one");
-            let selection = wanted.parse().expect("valid");
-            let result = check_snapshot_covers(&selection, "c", &first, &patterns.collect(), None);
-            assert_eq!(result.is_ok(), is_covered, "{wanted} after {covered}");
-        }
-    }
-
-    #[test]
     fn new_consumer_needs_a_snapshot_which_outlasts_latest() {
         let mut new = Resumption {
             consumer: Some("c"),
@@ -342,7 +293,34 @@ mod tests {
         };
         let (start, _) = start(&again, Until::Never).expect("valid");
         assert!(!start.starts_snapshot);
-        assert_eq!(start.position(Scn(5)), again.stored);
+        let position = start.position(Scn(5)).expect("it has progress");
+        assert_eq!(position.progress.expect("it is kept").jobs, []);
+    }
+
+    #[test]
+    fn own_position_covers_only_the_tables_of_its_snapshot() {
+        let resume = |after: Option<&str>, tables, wants_snapshot| {
+            let resumption = Resumption {
+                after,
+                tables,
+                wants_snapshot,
+                ..Resumption::default()
+            };
+            let (start, _) = start(&resumption, Until::Never)?;
+            Ok(start.position(Scn(5)).expect("it has progress").to_string())
+        };
+        let refused = Err(ErrorCode::Rejected);
+        let both = resume(None, "shop.*,crm.*", true).expect("valid");
+        assert_eq!(resume(Some(&both), "crm.*, shop.*", true), Ok(both.clone()));
+        assert_eq!(resume(Some(&both), "shop.*,crm.*,hr.*", true), refused);
+        for other in ["shop.*", "shop.*,crm.*,hr.*"] {
+            let changed = resume(Some(&both), other, false).expect("valid");
+            assert_eq!(resume(Some(&changed), "shop.*,crm.*", true), refused);
+            assert_eq!(resume(Some(&changed), "shop.*,crm.*,hr.*", true), refused);
+        }
+        let all = resume(None, "", true).expect("valid");
+        let fewer = resume(Some(&all), "shop.*", true).expect("valid");
+        assert_eq!(resume(Some(&fewer), "", true), refused);
     }
 
     #[test]

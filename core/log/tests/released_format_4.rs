@@ -231,6 +231,7 @@ fn progress() -> Progress {
         jobs: [job()].into(),
         cursor: Some(cursor),
         xa_at_commit: None,
+        tables_hash: None,
     }
 }
 

@@ -71,6 +71,32 @@ fn token_of_a_reader_shows_its_tables_and_nothing_else() {
 }
 
 #[test]
+fn slow_token_that_names_the_copy_of_a_hidden_table_is_refused() {
+    let mut stage = Stage::start("hidden-copy", 1, Versions::all(Version::V8_4), &[]);
+    stage.run(&[
+        "CREATE DATABASE d",
+        "CREATE TABLE d.orders (id INT KEY)",
+        "CREATE TABLE d.cards (id INT KEY, number TEXT)",
+        "CREATE TABLE d.old LIKE d.cards",
+    ]);
+    let node = &mut stage.cluster.nodes[0];
+    let admin = "[admin]\ntoken = 'all'\nreaders = [{ name = 'r', token = 'own', tables = 'd.*,!d.cards' }]";
+    let text = fs::read_to_string(node.config()).expect("a configuration");
+    fs::write(node.config(), text.replace("[admin]", admin)).expect("written");
+    node.process().hang_up();
+    let code = |table: &str| {
+        let request = format!("GET /v1/changes?tables={table}&until=latest");
+        let response =
+            http::request_with(node.admin(), &request, &["Authorization: Bearer own"], "");
+        response.expect("a response").code
+    };
+    wait::until("the copy is hidden", || {
+        (code("d.old") == 403).then_some(())
+    });
+    assert_eq!(code("d.orders"), 200);
+}
+
+#[test]
 fn masked_and_unlisted_columns_stay_hidden_in_every_response_after_renames() {
     let mut stage = Stage::start(
         "masks",

@@ -37,7 +37,7 @@ pub struct Cdc {
     pub rejection: Option<Rejection>,
     /// By sink.
     pub deliveries: BTreeMap<String, Delivery>,
-    /// The table patterns of each consumer's last stream that asked for a full snapshot. Since version 7.
+    /// The table patterns that each consumer's full snapshot still covers. Since version 7.
     pub snapshot_tables: BTreeMap<String, String>,
 }
 

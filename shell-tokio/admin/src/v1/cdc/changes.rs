@@ -13,8 +13,8 @@ use kingbus_api::input::position::Position;
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::stream_position::{Job, StreamPosition};
 use kingbus_base::invalid::InvalidValue;
-use kingbus_cdc::StreamOptions;
-use kingbus_cdc::resume::{Resumption, Until, check_snapshot_covers};
+use kingbus_cdc::resume::{Resumption, Until};
+use kingbus_cdc::{StreamOptions, coverage};
 use kingbus_cdc_runtime::changes::{Output, Reader};
 use kingbus_log::state::cdc::CdcChange;
 use kingbus_rows::Format;
@@ -102,6 +102,7 @@ async fn begin(
         after: asked.after.as_deref(),
         consumer,
         stored: consumer.and_then(|name| catalog.position(name)),
+        tables: asked.tables.as_deref().unwrap_or_default(),
         wants_snapshot: asked.snapshot,
         snapshot_rate: asked.snapshot_rate,
         has_xa_mode: asked.xa.is_some(),
@@ -133,16 +134,19 @@ async fn begin(
             .check_snapshot(&Job::default(), wanted.clone())
             .await?;
     }
-    if let Some(name) = consumer.filter(|_| asked.snapshot) {
-        let recorded = catalog.cdc.snapshot_tables.get(name);
-        if let Some(first) = recorded.filter(|_| !start.starts_snapshot) {
+    if let Some(name) = consumer {
+        let recorded = catalog.cdc.snapshot_tables.get(name).map(String::as_str);
+        if let Some(first) = recorded.filter(|_| asked.snapshot && !start.starts_snapshot) {
             let state = catalog.cdc.consumers.get(name).cloned().unwrap_or_default();
-            check_snapshot_covers(&wanted.filter, name, first, &state.tables, folds_case)?;
+            coverage::check_consumer(&wanted.filter, name, first, &state.tables, folds_case)?;
         }
-        // A table that is dropped from the selection misses changes, so it is no longer covered.
-        let tables = asked.tables.clone().unwrap_or_default();
-        if recorded != Some(&tables) {
-            record_snapshot_tables(&node, name, tables).await?;
+        let covered = if asked.snapshot {
+            Some(resumption.tables)
+        } else {
+            recorded.map(|first| coverage::remaining(first, resumption.tables, folds_case))
+        };
+        if let Some(tables) = covered.filter(|_| covered != recorded) {
+            record_snapshot_tables(&node, name, tables.to_owned()).await?;
         }
     }
     let reader = Reader {
