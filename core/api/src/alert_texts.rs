@@ -286,9 +286,8 @@ impl Kind {
                 Critical,
                 "The source must be replaced, but the failover cannot start or complete, so applications \
                  may be unable to write. An automatic failover continues once the cause is fixed.",
-                "Run `kingbus candidates` and fix the cause, starting with any failed hook. To \
-                 override a blocker or accept the loss of \
-                 transactions, run `kingbus switchover --force`.",
+                "Follow the alert's advice, or run `kingbus candidates` and fix the cause, starting with any \
+                 failed hook. `kingbus switchover --dry-run` shows what a manual switchover would risk.",
             ),
             Kind::CandidateIncomplete => (
                 "candidate-incomplete",

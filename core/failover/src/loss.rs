@@ -1,12 +1,12 @@
 //! Decides whether replacing a source that cannot be drained could lose an acknowledged write.
 
-use kingbus_api::failover::Fence;
+use kingbus_api::failover::{Check, CheckCode, Fence};
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::failover_state::Server;
 use kingbus_mysql::{Channel, Observation, REPLICA_ENABLED};
 
 use crate::checks::gtids;
-use crate::choice::Chooser;
+use crate::choice::{Chooser, Problem};
 use crate::readiness;
 
 const OR_FORCE: &str = "or accept the loss with `kingbus switchover --force`.";
@@ -36,6 +36,17 @@ impl Chooser<'_> {
         readiness::fence(topology).0 == Fence::None
             && !topology.view.policy().allows_data_loss
             && !was_promoted
+    }
+
+    /// Names what an operator risks by replacing a source without a fence while it is unreachable.
+    pub(crate) fn possible_loss(&self) -> Option<Check> {
+        matches!(self.problem(), Some((Problem::Unreachable, _))).then(|| Check {
+            code: CheckCode::DataLoss,
+            text: "The source is unreachable and has no fence. A switchover loses any writes that only \
+                   it has."
+                .to_owned(),
+            forceable: true,
+        })
     }
 
     /// Explains why replacing an unreachable or stalled source by `to` could lose transactions.

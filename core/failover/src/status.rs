@@ -84,6 +84,9 @@ impl Reconciler {
         status
             .source_warnings
             .extend(readiness::unfenced_sources(topology));
+        if status.failover_fence == Fence::None {
+            status.source_warnings.extend(chooser.possible_loss());
+        }
         status.next = next.map(|server| server.to_string());
         status
     }

@@ -128,6 +128,9 @@ fn difference_of_a_promoted_candidate_stays_visible_until_it_is_repaired() {
         .expect(1, "id=2: missing");
 
     operator
+        .run(&format!("replicas attach {new}"))
+        .expect(3, "cannot be promoted");
+    operator
         .run(&format!("switchover {new}"))
         .expect(1, "Differs from the source");
     operator

@@ -7,6 +7,7 @@ use clap::{Args, Subcommand};
 use kingbus_admin_api::cluster::EventsQuery;
 use kingbus_admin_api::endpoints;
 use kingbus_admin_api::source::NewSwitch;
+use kingbus_api::failover::CheckCode;
 use kingbus_api::timeline::{EventKind, TimelineEvent};
 use serde_json::json;
 
@@ -151,6 +152,10 @@ impl SwitchoverArgs {
         let Ok(status) = client.get(&endpoints::CANDIDATES) else {
             return;
         };
+        let checks = status.source_warnings.iter();
+        for loss in checks.filter(|check| check.code == CheckCode::DataLoss) {
+            warn(Warning::Advice(loss.text.clone()));
+        }
         if !self.attach_old_source && status.attaches_old_source {
             warn(Warning::Advice(
                 "the old source will not replicate. Unlike automatic failover, a switchover \
