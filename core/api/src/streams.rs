@@ -37,6 +37,9 @@ pub fn parse_name(name: &str) -> Result<String, InvalidValue> {
     Ok(name.to_owned())
 }
 
+/// From this cluster version on, all nodes accept the password that is derived for a stream.
+pub const STREAM_PASSWORD_VERSION: u8 = 7;
+
 /// Returns the name with which `user` logs in to a stream on the shared MySQL port.
 pub fn login_name(user: &str, stream: &str) -> String {
     let suffix = format!("@{stream}");

@@ -17,6 +17,8 @@ pub struct Account {
     /// The replication account. `None` in a stream that it may not read.
     user: Option<String>,
     verifier: Verifier,
+    /// Its second password, which is valid only in this stream.
+    stream_verifier: Option<Verifier>,
     operator: Option<(String, Verifier)>,
     stored: Arc<StoredAccounts>,
 }
@@ -27,8 +29,17 @@ impl Account {
         Account {
             user: Some(user.into()),
             verifier: Verifier::new(password),
+            stream_verifier: None,
             operator: None,
             stored: Arc::default(),
+        }
+    }
+
+    /// Gives the replication account a second password.
+    pub fn and_stream_password(self, password: &Password) -> Account {
+        Account {
+            stream_verifier: Some(Verifier::new(password)),
+            ..self
         }
     }
 
@@ -79,14 +90,15 @@ impl Account {
     fn find(&self, name: &[u8]) -> Principal {
         match &self.operator {
             Some((user, verifier)) if user.as_bytes() == name => {
-                Principal::Configured(verifier.clone(), Privileges::OF_ADMIN)
+                Principal::Configured(vec![verifier.clone()], Privileges::OF_ADMIN)
             }
             _ if self
                 .user
                 .as_ref()
                 .is_some_and(|user| user.as_bytes() == name) =>
             {
-                Principal::Configured(self.verifier.clone(), Privileges::OF_REPLICA)
+                let verifiers = [&self.verifier].into_iter().chain(&self.stream_verifier);
+                Principal::Configured(verifiers.cloned().collect(), Privileges::OF_REPLICA)
             }
             _ => self
                 .stored
@@ -101,7 +113,7 @@ impl Account {
 /// The account that a client is logging in as.
 #[derive(Debug)]
 enum Principal {
-    Configured(Verifier, Privileges),
+    Configured(Vec<Verifier>, Privileges),
     Stored(Box<accounts::Account>),
     Nobody,
 }
@@ -237,7 +249,9 @@ impl Login {
 
     fn is_password(&self, password: &Password) -> bool {
         match &self.who {
-            Principal::Configured(verifier, _) => verifier.check_password(password),
+            Principal::Configured(verifiers, _) => verifiers
+                .iter()
+                .any(|verifier| verifier.check_password(password)),
             Principal::Stored(account) => self.account.stored.verify_password(account, password),
             Principal::Nobody if password.as_bytes().len() > crypt::PASSWORD_BYTES_MAX => false,
             Principal::Nobody => {
@@ -257,9 +271,10 @@ impl Login {
     fn check(&mut self, plugin: Plugin, answer: &[u8]) -> Step {
         let answer = if answer == NO_PASSWORD { &[] } else { answer };
         let matched = match &self.who {
-            Principal::Configured(verifier, _) => verifier
-                .check(plugin, &self.scramble, answer)
-                .then(|| verifier.clone()),
+            Principal::Configured(verifiers, _) => verifiers
+                .iter()
+                .find(|verifier| verifier.check(plugin, &self.scramble, answer))
+                .cloned(),
             Principal::Stored(account) => {
                 let stored = &self.account.stored;
                 stored.check_response(account, plugin, &self.scramble, answer)

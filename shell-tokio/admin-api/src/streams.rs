@@ -20,7 +20,7 @@ pub struct NewStream {
     pub port: Option<u16>,
     /// Ingest pauses while this many bytes of binlog are retained.
     pub quota_bytes: Option<u64>,
-    /// Whether to reuse a deleted stream's name, although its replicas would replicate from this stream.
+    /// Whether to reuse another stream's former name or port, whose replicas would then read this stream.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub allow_old_replicas: bool,
 }
@@ -34,6 +34,9 @@ pub struct StreamSettings {
     pub port: Option<u16>,
     /// Its quota, or 0 for none.
     pub quota_bytes: Option<u64>,
+    /// Whether to reuse another stream's former port, whose replicas would then read this stream.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_old_replicas: bool,
 }
 
 /// Where a stream is to move.

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
+use kingbus_api::streams::DEFAULT;
 use kingbus_platform::config::Config;
+use kingbus_platform::secret::Secret;
 use kingbus_platform::tls::{self, Authority};
 use kingbus_protocol::auth::Password;
 use kingbus_protocol::compression::Algorithms;
@@ -14,6 +16,8 @@ pub struct Access {
     pub account: Arc<Account>,
     /// Those of the configuration that may log in to other streams too.
     pub stream_account: Account,
+    /// `replicas.password`, from which each stream's password is derived.
+    pub password: Secret,
     /// Permitted compression algorithms.
     pub compression: Algorithms,
     /// The TLS acceptor, or `None` if TLS is unavailable.
@@ -43,7 +47,7 @@ impl Access {
             true => account.clone(),
             false => account.clone().without_replication(),
         };
-        let account = account.and_stored(stored);
+        let account = in_stream(account, &config.password, DEFAULT, stored);
         let authorities = config.client_authorities.as_deref();
         let acceptor = match &config.certificate {
             Some((certificate, key)) => tls::acceptor(certificate, key, authorities),
@@ -52,6 +56,7 @@ impl Access {
         Access {
             account: Arc::new(account),
             stream_account,
+            password: config.password.clone(),
             compression: config.compression.clone(),
             acceptor: Some(acceptor.expect("it was checked when the configuration was read")),
             tls: match (config.requires_certificate, config.requires_tls) {
@@ -61,4 +66,15 @@ impl Access {
             },
         }
     }
+}
+
+/// Completes the accounts of the configuration with what is valid only in one stream.
+pub(crate) fn in_stream(
+    configured: Account,
+    password: &Secret,
+    stream: &str,
+    stored: Arc<StoredAccounts>,
+) -> Account {
+    let password = Password::new(password.for_stream(stream).reveal().as_bytes());
+    configured.and_stream_password(&password).and_stored(stored)
 }

@@ -378,6 +378,7 @@ mod tests {
         let keys = Keys::new(&Secret::new("0123456789abcdef"));
         let access = Arc::new(Access {
             stream_account: account.clone(),
+            password: Secret::new("repl"),
             account: Arc::new(account),
             compression: Algorithms::all(),
             acceptor: None,

@@ -13,6 +13,7 @@ use tracing::Span;
 
 use super::access::Access;
 use super::{Port, accept};
+use crate::access::in_stream;
 
 impl Port {
     /// Returns another stream's side of this port. It shares the limits and the threads, and nothing else.
@@ -83,7 +84,12 @@ impl Port {
         let access = self.access.borrow();
         match &self.stream {
             None => access.account.clone(),
-            Some((_, stored)) => Arc::new(access.stream_account.clone().and_stored(stored.clone())),
+            Some((name, stored)) => Arc::new(in_stream(
+                access.stream_account.clone(),
+                &access.password,
+                name,
+                stored.clone(),
+            )),
         }
     }
 

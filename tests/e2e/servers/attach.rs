@@ -37,6 +37,8 @@ fn replica_moves_only_if_that_gives_it_the_sources_data() {
     }
     refused.expect(1, "Give --replication-ca");
     operator.run(&unverified).expect(0, "not verify");
+    let stored = replica.rows::<String>("SELECT User_password FROM mysql.slave_master_info");
+    assert_ne!(stored[0], REPL, "that password is valid in all streams");
     let verified = format!(
         "{attach} --replication-ca {}",
         node.data().join("ca.pem").display()

@@ -11,7 +11,7 @@ use kingbus_harness::{browser, http, ports};
 use mysql::prelude::Queryable;
 use serde_json::json;
 
-use super::{configure, log_in, refused, run, seen_by, wait_copies};
+use super::{configure, log_in, log_in_with, refused, run, seen_by, wait_copies};
 
 fn has_alert(all: &Overview, name: &str, stream: &str) -> bool {
     all.alerts
@@ -95,6 +95,10 @@ fn no_byte_account_or_token_crosses_streams() {
             seen_by(port, user).contains(&format!("1045 (28000): Access denied for user '{user}'"))
         );
     }
+    // Servers store it, so it must never change.
+    let of_a = "1906d5976b49f0df31cb90bde8859f54";
+    let is_accepted = |user| log_in_with(node.port(), user, of_a).is_ok();
+    assert_eq!(["repl@a", "repl@b"].map(is_accepted), [true, false]);
     assert!(seen_by(node.port(), "repl").contains("USER@STREAM"));
     let [mut in_a, mut in_b] =
         ["repl@a", "repl@b"].map(|user| log_in(node.port(), user).expect("a login"));
@@ -168,6 +172,9 @@ fn no_byte_account_or_token_crosses_streams() {
     std::fs::write(&file, "[streams.b]\ncopies = 1\n").expect("written");
     let apply = format!("settings apply {} --yes", file.display());
     refused(node, &apply, "its replicas would apply");
+    let take_port = format!("streams set a --listen-port {}", own_ports[1]);
+    refused(node, &take_port, "belonged to the stream 'b'");
+    run(node, &format!("{take_port} --allow-old-replicas"));
     run(node, "streams add b --allow-old-replicas");
     wait_copies(node, &["a.1.1", "b.5.1", "c.4.1"]);
     node.wait_stream_executed("b", "");

@@ -47,13 +47,17 @@ fn refused(node: &Node, line: &str, reason: &str) {
 }
 
 fn log_in(port: u16, user: &str) -> mysql::Result<Conn> {
+    log_in_with(port, user, REPL)
+}
+
+fn log_in_with(port: u16, user: &str, password: &str) -> mysql::Result<Conn> {
     let options = OptsBuilder::new()
         .ip_or_hostname(Some("127.0.0.1"))
         .tcp_port(port);
     Conn::new(
         options
             .user(Some(user))
-            .pass(Some(REPL))
+            .pass(Some(password))
             .prefer_socket(false),
     )
 }

@@ -15,6 +15,7 @@ use super::commit_times::CommitTimes;
 use super::index::{BinlogFile, ChunkRow, Content, IndexOp};
 use super::meta::{Change, Meta};
 use super::schemas::{StoredSchemas, Tracking};
+use super::streams::RegistryChange;
 use crate::chunk::Part;
 use crate::members::Members;
 use crate::state::meta::LastTransaction;
@@ -381,7 +382,12 @@ impl Applied {
                 self.catalog.failover_state.intents = (**intents).clone();
             }
             Command::Consume { change, .. } => self.catalog.change_consumer(change),
-            Command::Registry { change, .. } => self.catalog.registry.apply(change),
+            Command::Registry { change, .. } => {
+                if let RegistryChange::GiveUp(address) = &**change {
+                    self.catalog.safeguards.former_streams.add(address);
+                }
+                self.catalog.registry.apply(change);
+            }
             Command::Place(placement) => {
                 if placement.version > self.catalog.placement.version {
                     self.catalog.placement.clone_from(placement);

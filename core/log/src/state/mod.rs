@@ -10,6 +10,7 @@ pub mod commit_times;
 pub mod consumers;
 pub mod delivery;
 pub mod failover_state;
+pub mod former_streams;
 pub mod index;
 pub mod intents;
 pub mod legacy;

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::applied::Applied;
 use super::catalog::{Catalog, SourceDefinition};
 use super::failover_state::{CANDIDATES_MAX, FailoverChange, Server};
+use super::former_streams::FormerStreams;
 use super::intents::Cause;
 use super::stored::DIFFERENCES_VERSION;
 use super::verification::{CaKey, ChannelCa, ServerCa};
@@ -45,6 +46,7 @@ pub struct Safeguards {
     pub channel_cas: BTreeMap<Server, ChannelCa>,
     /// The binlog file before which unarchived binlog was last purged, until an operator acknowledges that.
     pub archive_gap: Option<String>,
+    pub former_streams: FormerStreams,
 }
 
 pub const DIFFERING_TABLES_MAX: usize = 16;

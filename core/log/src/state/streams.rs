@@ -12,6 +12,7 @@ use kingbus_base::types::{NodeId, StreamId};
 use serde::{Deserialize, Serialize};
 
 use super::catalog::SourceDefinition;
+use super::former_streams::StreamAddress;
 use super::stored;
 use crate::members::{MEMBERS_MAX, REJOIN_STEP, configured};
 
@@ -80,6 +81,8 @@ pub enum RegistryChange {
     Replace(Registry),
     /// Takes over the IDs that are newer than this registry, and their streams. Since version 5.
     Merge(Registry),
+    /// Precedes a change that takes this address from a stream. Since version 7.
+    GiveUp(StreamAddress),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -177,6 +180,7 @@ impl Registry {
             RegistryChange::Restore(_) if self.last_id != StreamId::DEFAULT => {
                 return Err(Rejection::Superseded);
             }
+            RegistryChange::GiveUp(_) => {}
             RegistryChange::Merge(other) => return self.merge(other),
             RegistryChange::Restore(registry) | RegistryChange::Replace(registry) => {
                 *self = Registry {

@@ -236,6 +236,7 @@ fn registry_change(change: &RegistryChange) -> Option<(Verb, String)> {
         RegistryChange::Drain(node, true) => (START, format!("draining node {node}")),
         RegistryChange::Drain(node, false) => (("undrain", "Undrained"), format!("node {node}")),
         RegistryChange::Zone(..)
+        | RegistryChange::GiveUp(_)
         | RegistryChange::Restore(_)
         | RegistryChange::Replace(_)
         | RegistryChange::Merge(_) => return None,

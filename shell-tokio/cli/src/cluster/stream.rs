@@ -53,9 +53,6 @@ pub(crate) enum StreamCommand {
         place: PlaceArgs,
         #[command(flatten)]
         settings: SettingsArgs,
-        /// Reuse a deleted stream's name, although its replicas would apply the new stream's transactions
-        #[arg(long)]
-        allow_old_replicas: bool,
         #[command(flatten, next_help_heading = "Source")]
         source: Box<SourceArgs>,
     },
@@ -131,6 +128,9 @@ pub(crate) struct SettingsArgs {
     /// Pause ingest while this much binlog is retained, such as 500GB, or `unlimited`
     #[arg(long, value_name = "SIZE", value_parser = quota)]
     quota: Option<u64>,
+    /// Reuse another stream's former name or port, although its replicas would apply this one's transactions
+    #[arg(long)]
+    allow_old_replicas: bool,
 }
 
 fn quota(text: &str) -> Result<u64> {
@@ -151,17 +151,21 @@ impl StreamCommand {
                 stream,
                 place,
                 settings,
-                allow_old_replicas,
                 source,
             } => {
                 let client = stream.cluster.client()?;
-                stream.create(&place, &settings, &source, allow_old_replicas)?;
+                stream.create(&place, &settings, &source)?;
                 stream_preview::warn_about_quota(&client, &stream.name);
                 Ok(())
             }
             StreamCommand::Set {
                 stream,
-                settings: SettingsArgs { listen_port, quota },
+                settings:
+                    SettingsArgs {
+                        listen_port,
+                        quota,
+                        allow_old_replicas,
+                    },
                 stall,
             } => {
                 if listen_port.is_none() && quota.is_none() {
@@ -170,6 +174,7 @@ impl StreamCommand {
                 let settings = StreamSettings {
                     port: listen_port,
                     quota_bytes: quota,
+                    allow_old_replicas,
                 };
                 let request = endpoints::CHANGE_STREAM.of(&stream.name).body(&settings);
                 let client = stream.cluster.client()?;
@@ -222,7 +227,6 @@ impl Target {
         place: &PlaceArgs,
         settings: &SettingsArgs,
         source: &SourceArgs,
-        allow_old_replicas: bool,
     ) -> Result<()> {
         let (name, client, source) = (&self.name, self.cluster.client()?, source.optional_body()?);
         let body = NewStream {
@@ -232,7 +236,7 @@ impl Target {
             copies: place.copies,
             port: settings.listen_port,
             quota_bytes: settings.quota,
-            allow_old_replicas,
+            allow_old_replicas: settings.allow_old_replicas,
         };
         client.call(&endpoints::CREATE_STREAM.body(&body))?;
         let mut poll = Poll::start();

@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result};
 use clap::Args;
 use kingbus_admin_api::endpoints;
 use kingbus_api::refusal::ErrorCode;
-use kingbus_api::streams::{DEFAULT, login_name};
+use kingbus_api::streams::{DEFAULT, STREAM_PASSWORD_VERSION, login_name};
 use kingbus_base::types::StreamId;
 use kingbus_platform::config::new_source::NewSource;
 use kingbus_platform::secret::Secret;
@@ -19,6 +19,7 @@ use crate::client::node_args::NodeArgs;
 use crate::client::{Client, ClientError};
 use crate::option_files::find_password;
 use crate::servers::tls_args::TlsArgs;
+use crate::status::fetch_status;
 
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Login to the MySQL servers")]
@@ -83,14 +84,27 @@ fn import_recorded_cas(node: &Client) -> Result<(), ClientError> {
     Ok(())
 }
 
-/// Returns the login with which a server replicates from the stream's nodes.
-pub(crate) fn node_login(node: &NodeArgs, user: &str, file: Option<&PathBuf>) -> Result<Login> {
+/// Returns the login with which a server replicates from the stream's nodes. `shared_user` is their
+/// `replicas.user`, whose password is replaced by one that is valid only in this stream.
+pub(crate) fn node_login(
+    node: &NodeArgs,
+    shared_user: &str,
+    user: Option<&str>,
+    file: Option<&PathBuf>,
+) -> Result<Login> {
     let stream = node.stream.other().unwrap_or(DEFAULT);
-    let user = login_name(user, stream);
+    let user = login_name(user.unwrap_or(shared_user), stream);
     let replicas = node.cluster.local_config().map(|config| config.replicas);
     let replicas = replicas.filter(|replicas| login_name(&replicas.user, stream) == user);
     let configured = replicas.map(|replicas| replicas.password);
-    replication_login(user, file, "KINGBUS_REPLICAS_PASSWORD", configured)
+    let mut login = replication_login(user, file, "KINGBUS_REPLICAS_PASSWORD", configured)?;
+    if login.user == login_name(shared_user, stream)
+        && fetch_status(&node.client()?)?.status.cluster_version >= STREAM_PASSWORD_VERSION
+    {
+        let password = Secret::new(&*login.password).for_stream(stream);
+        login.password = password.reveal().to_owned();
+    }
+    Ok(login)
 }
 
 /// Returns a login with which the source's binlog is read.

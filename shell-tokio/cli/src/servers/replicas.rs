@@ -180,8 +180,13 @@ impl ReplicaArgs {
         placement: PlacementArgs,
     ) -> Result<Attach> {
         let settings = client.call(&endpoints::REPLICA_SETTINGS)?.parse()?;
-        let user = self.replication_user.as_ref().unwrap_or(&settings.user);
-        let login = node_login(&self.node, user, self.replication_password_file.as_ref())?;
+        let user = self.replication_user.as_deref();
+        let login = node_login(
+            &self.node,
+            &settings.user,
+            user,
+            self.replication_password_file.as_ref(),
+        )?;
         let cluster = world.cluster()?;
         if let Some(node) = cluster.nodes.first() {
             ensure!(

@@ -9,6 +9,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kingbus_api::status::Status;
+use kingbus_api::streams::STREAM_PASSWORD_VERSION;
 use kingbus_failover::{PERMIT_TIMEOUT_MS, Task, TaskResult};
 use kingbus_mysql::VisitResult;
 use kingbus_node::io::SourceInput;
@@ -101,7 +103,14 @@ async fn run(
                 .required_port()
                 .or(config.replicas.report_port)
                 .unwrap_or(identity.port);
-            let mut result = visit::run(&identity, config, server, visit, Some(permit)).await;
+            let mut password = config.replicas.password.clone();
+            let is_accepted =
+                |status: Box<Status>| status.cluster_version >= STREAM_PASSWORD_VERSION;
+            if visit.change.is_some() && node.status().await.is_none_or(is_accepted) {
+                password = password.for_stream(config.stream_name());
+            }
+            let mut result =
+                visit::run(&identity, config, &password, server, visit, Some(permit)).await;
             // The reconciler changes only servers that it has observed.
             if let Ok(seen) = &result.observed
                 && let Err(refusal) = node.check_source(server, Some(seen.uuid))

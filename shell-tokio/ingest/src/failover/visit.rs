@@ -7,6 +7,7 @@ use kingbus_api::streams::login_name;
 use kingbus_log::state::catalog::SourceDefinition;
 use kingbus_mysql::{Conversation, Details, Next, Observation, StoreAccount, Visit, VisitResult};
 use kingbus_platform::config::Config;
+use kingbus_platform::secret::Secret;
 use kingbus_source::Failure;
 use kingbus_sql_client::error::{SqlError, SqlFault};
 use kingbus_sql_client::{Options, SqlClient};
@@ -25,14 +26,17 @@ pub async fn inspect(
         change: None,
         details: Details::default(),
     };
-    let result = run(identity, config, server, &visit, None).await;
+    let password = &config.replicas.password;
+    let result = run(identity, config, password, server, &visit, None).await;
     result.observed.map_err(|unobserved| unobserved.text.into())
 }
 
-/// Runs a visit. Without a permit it is an inspection, which changes nothing.
+/// Runs a visit. Without a permit it is an inspection, which changes nothing. `password` is the one with
+/// which the server would replicate from this node.
 pub(crate) async fn run(
     identity: &Identity,
     config: &Config,
+    password: &Secret,
     server: &SourceDefinition,
     visit: &Visit,
     permit: Option<&mut Permit>,
@@ -56,7 +60,7 @@ pub(crate) async fn run(
             }
             Err(failure) => failure,
             Ok(client) => {
-                let account = store_account(config, identity.port, client.local);
+                let account = store_account(config, password, identity.port, client.local);
                 let conversation = Conversation::new(visit, &account);
                 match timeout_at(deadline, converse(client, conversation, permit)).await {
                     Ok(Ok(result)) => return result,
@@ -99,7 +103,7 @@ async fn converse(
 
 /// Returns how the server reaches this node: at `report_host`, or at the address that the MySQL port is
 /// bound to, or else at the one from which this connection comes.
-fn store_account(config: &Config, port: u16, local: IpAddr) -> StoreAccount {
+fn store_account(config: &Config, password: &Secret, port: u16, local: IpAddr) -> StoreAccount {
     let replicas = &config.replicas;
     let bound = replicas
         .listen
@@ -116,6 +120,6 @@ fn store_account(config: &Config, port: u16, local: IpAddr) -> StoreAccount {
         port,
         compression: replicas.required_compression(),
         user: login_name(&replicas.user, config.stream_name()),
-        password: replicas.password.reveal().to_owned(),
+        password: password.reveal().to_owned(),
     }
 }

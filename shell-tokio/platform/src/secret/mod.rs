@@ -40,6 +40,15 @@ impl Secret {
         &self.0
     }
 
+    /// Derives the form of `replicas.password` that is valid only in one stream. kingbus stores that on
+    /// servers, so that their administrators cannot read other streams. MySQL takes up to 32 bytes.
+    #[must_use]
+    pub fn for_stream(&self, stream: &str) -> Secret {
+        let mac = <Hmac<Sha256> as Mac>::new_from_slice(self.0.as_bytes()).expect("any key length");
+        let mac = mac.chain_update("kingbus stream ").chain_update(stream);
+        Secret::new(hex::encode(&mac.finalize().into_bytes()[..16]))
+    }
+
     /// Compares with `other` in time independent of where they differ.
     pub fn is(&self, other: &str) -> bool {
         let (a, b) = (self.0.as_bytes(), other.as_bytes());

@@ -222,6 +222,7 @@ fn registry(by: u64, number: u64, change: Box<RegistryChange>) -> Vec<u8> {
             | StreamChange::Rebuild(_)
             | StreamChange::Progress { .. },
         ) => fourth(v4::Command::Registry { by, number, change }),
+        RegistryChange::GiveUp(_) => seventh(v6::Command::Registry { by, number, change }),
         RegistryChange::Replace(_)
         | RegistryChange::Merge(_)
         | RegistryChange::Stream(_, _, StreamChange::Founded | StreamChange::Recreate(_)) => {

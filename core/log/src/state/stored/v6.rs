@@ -16,6 +16,7 @@ use crate::state::base::Base;
 use crate::state::catalog::{self, SourceDefinition, SourceUpdate};
 use crate::state::cdc::CdcChange;
 use crate::state::failover_state::{FailoverChange, PolicyUpdate, Server};
+use crate::state::former_streams::FormerStreams;
 use crate::state::safeguards::{Quarantine, SafeguardChange, Safeguards};
 use crate::state::stale_tables::EarlierReasons;
 use crate::state::streams::RegistryChange;
@@ -41,6 +42,7 @@ enum Field {
     ChannelCas(BTreeMap<Server, ChannelCa>),
     ArchiveGap(String),
     SnapshotTables(BTreeMap<String, String>),
+    FormerStreams(FormerStreams),
 }
 
 /// What a state and its base have in addition to version 2.
@@ -113,7 +115,7 @@ impl Field {
             | Field::SinkTopics(_)
             | Field::SemiSyncExpected => Version(6),
             Field::ServerCas(_) | Field::ChannelCas(_) => CAS_VERSION,
-            Field::ArchiveGap(_) | Field::SnapshotTables(_) => Version(7),
+            Field::ArchiveGap(_) | Field::SnapshotTables(_) | Field::FormerStreams(_) => Version(7),
         }
     }
 
@@ -132,6 +134,7 @@ impl Field {
             server_cas,
             channel_cas,
             archive_gap,
+            former_streams,
         } = applied.catalog.safeguards.clone();
         let reasons = applied.catalog.cdc.earlier_reasons();
         let deliveries = applied.catalog.cdc.deliveries.iter();
@@ -156,6 +159,7 @@ impl Field {
             (!channel_cas.is_empty()).then_some(Field::ChannelCas(channel_cas)),
             archive_gap.map(Field::ArchiveGap),
             (!snapshot_tables.is_empty()).then_some(Field::SnapshotTables(snapshot_tables)),
+            (!former_streams.is_empty()).then_some(Field::FormerStreams(former_streams)),
         ];
         let fields: Vec<Field> = fields.into_iter().flatten().collect();
         assert!(
@@ -183,6 +187,7 @@ impl Field {
             Field::ServerCas(cas) => safeguards.server_cas = cas,
             Field::ChannelCas(cas) => safeguards.channel_cas = cas,
             Field::ArchiveGap(file) => safeguards.archive_gap = Some(file),
+            Field::FormerStreams(streams) => safeguards.former_streams = streams,
             Field::SnapshotTables(tables) => applied.catalog.cdc.snapshot_tables = tables,
             Field::EarlierReasons(reasons) => applied.catalog.cdc.set_earlier_reasons(reasons),
             Field::SinkTopics(mut topics) => {

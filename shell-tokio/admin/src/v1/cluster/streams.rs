@@ -15,6 +15,7 @@ use kingbus_base::types::NodeId;
 use kingbus_host::{ArchiveId, NodeChoice, View};
 use kingbus_log::members::configured;
 use kingbus_log::state::catalog::Catalog;
+use kingbus_log::state::former_streams::{self, StreamAddress};
 use kingbus_log::state::streams::{RegistryChange, Stream, StreamChange};
 use kingbus_node::io::is_stream_deletion;
 use kingbus_store::node::{audit, source_settings};
@@ -96,9 +97,6 @@ async fn get(port: Port, Path(name): Path<String>) -> Result<Json<StreamOverview
 
 async fn create(port: Port, body: JsonBody<NewStream>) -> Result<Json<Done>, Failure> {
     let new = body.parse_redacted()?;
-    if !new.allow_old_replicas {
-        port.check_name_is_unused(&new.name).await?;
-    }
     let mut stream = Stream {
         name: new.name,
         ..Stream::default()
@@ -106,6 +104,10 @@ async fn create(port: Port, body: JsonBody<NewStream>) -> Result<Json<Done>, Fai
     stream
         .apply(&port.settings(new.port, new.quota_bytes)?)
         .map_err(Refusal::from)?;
+    if !new.allow_old_replicas {
+        port.check_address_is_unused(&RegistryChange::Create(stream.clone()))
+            .await?;
+    }
     if let Some(source) = new.source {
         let change =
             source_settings::plan(source.with_defaults()?, &Catalog::default(), &port.keys)?;
@@ -125,6 +127,11 @@ async fn patch(
 ) -> Result<Json<Done>, Failure> {
     let new = body.parse()?;
     let change = port.settings(new.port, new.quota_bytes)?;
+    if !new.allow_old_replicas {
+        port.wait_for_registry().await?;
+        let planned = port.host.lock().view().plan_change(&name, change.clone())?;
+        port.check_address_is_unused(&planned).await?;
+    }
     port.change_registry(|view| view.plan_change(&name, change))
         .await
 }
@@ -212,20 +219,26 @@ impl Port {
         })
     }
 
-    /// Fails if the timeline has a deleted stream with this name, whose replicas may still be reconnecting.
-    pub(crate) async fn check_name_is_unused(&self, name: &str) -> Result<(), Refusal> {
-        let is_deletion = |event: &TimelineEvent| is_stream_deletion(event, name);
-        let deletions = self.node().await?.journal.newest(1, is_deletion);
-        let exists = self.host.lock().view().registry().named(name).is_some();
-        match deletions.first().filter(|_| !exists) {
-            Some(deletion) => Err(Refusal::rejected(format!(
-                "A stream named '{name}' was deleted on {:.10}, and its replicas would apply the new \
-                 stream's transactions. Choose another name. If they are stopped, or the source is the \
-                 same, run `kingbus streams add {name} --allow-old-replicas`.",
-                deletion.time
-            ))),
-            None => Ok(()),
+    /// Fails if a change gives a stream a name or a port at which another one's replicas may be reconnecting.
+    pub(crate) async fn check_address_is_unused(
+        &self,
+        change: &RegistryChange,
+    ) -> Result<(), Refusal> {
+        let node = self.node().await?;
+        let catalog = node.catalog().await?;
+        // Before cluster version 7, only the timeline records a deletion.
+        if let RegistryChange::Create(Stream { name, .. }) = change
+            && catalog.registry.named(name).is_none()
+        {
+            let is_deletion = |event: &TimelineEvent| is_stream_deletion(event, name);
+            if !node.journal.newest(1, is_deletion).is_empty() {
+                return Err(former_streams::name_refusal(name));
+            }
         }
+        catalog
+            .safeguards
+            .former_streams
+            .check(change, &catalog.registry)
     }
 
     /// Keeps a new stream out of the directories that an earlier cluster has left in the archive. If the
@@ -255,7 +268,22 @@ impl Port {
     ) -> Result<Json<Done>, Failure> {
         self.wait_for_registry().await?;
         let change = plan(self.host.lock().view())?;
-        self.node().await?.change_registry(Box::new(change)).await?;
+        let node = self.node().await?;
+        let given_up = {
+            let host = self.host.lock();
+            StreamAddress::given_up_by(&change, host.view().registry())
+                .filter(|address| !host.view().has_never_replicated(&address.name))
+        };
+        if let Some(address) = given_up {
+            match node
+                .change_registry(Box::new(RegistryChange::GiveUp(address)))
+                .await
+            {
+                Err(refusal) if refusal.code == ErrorCode::UpgradeRequired => {}
+                result => result?,
+            }
+        }
+        node.change_registry(Box::new(change)).await?;
         // The change is committed in any case.
         let _ = self.wait_for_registry().await;
         Ok(Json(Done { done: true }))

@@ -41,13 +41,11 @@ impl Executor {
         };
         match step {
             Step::Registry(step) => {
-                if self.is_new_stream {
-                    let unused = self.default.check_name_is_unused(&self.stream).await;
-                    unused.map_err(Failure::from)?;
-                }
+                let change = self.plan_registry(*step, self.default.host.lock().view());
+                let change = change.map_err(Failure::from)?;
+                let unused = self.default.check_address_is_unused(&change).await;
+                unused.map_err(Failure::from)?;
                 let host = self.default.host.lock();
-                self.plan_registry(*step, host.view())
-                    .map_err(Failure::from)?;
                 return Ok(self.quota_warning(*step, host.view()));
             }
             Step::SetSource(source) | Step::UpdateSource(source) => {

@@ -88,8 +88,13 @@ impl ChannelArgs {
             }
             None => (node_host(admin_address, local)?, point.port),
         };
-        let user = self.replication_user.as_ref().unwrap_or(&point.user);
-        let login = node_login(node, user, self.replication_password_file.as_ref())?;
+        let user = self.replication_user.as_deref();
+        let login = node_login(
+            node,
+            &point.user,
+            user,
+            self.replication_password_file.as_ref(),
+        )?;
         check_replication_password(&Secret::new(&*login.password))?;
         Ok(StoreAccount {
             host: bare_host(&host).to_owned(),
