@@ -93,6 +93,11 @@ impl Client {
             capabilities & CapabilityFlags::CLIENT_DEPRECATE_EOF.bits() != 0;
     }
 
+    /// Lifts the limit on a result's size, which protects a node's memory.
+    pub fn allow_large_results(&mut self) {
+        self.reader.is_unlimited = true;
+    }
+
     /// Consumes the complete packets in `input`. An error ends the connection.
     pub fn receive(&mut self, input: &mut BytesMut) -> Result<(), Failure> {
         while let Some(payload) = self.inbound.feed(input) {
@@ -100,7 +105,13 @@ impl Client {
             let seq = payload.seq.wrapping_add(1);
             let Some(login) = &mut self.login else {
                 if let Some(answer) = self.reader.feed(&payload.bytes) {
-                    let answer = answer.map_err(|Malformed| "malformed response")?;
+                    let answer = answer.map_err(|Malformed| {
+                        if self.reader.is_too_large() {
+                            "the result of a query exceeds 32 MiB"
+                        } else {
+                            "malformed response"
+                        }
+                    })?;
                     let reply = reply(answer, self.reader.take_names());
                     self.outputs.push_back(ClientOutput::Reply(reply));
                 }

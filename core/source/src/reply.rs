@@ -106,6 +106,8 @@ pub(super) struct AnswerReader {
     rows_bytes: usize,
     /// Whether no EOF follows the column definitions.
     pub(super) deprecate_eof: bool,
+    /// Whether a result may exceed [`ROWS_BYTES_MAX`].
+    pub(super) is_unlimited: bool,
 }
 
 impl AnswerReader {
@@ -118,12 +120,18 @@ impl AnswerReader {
                 *self = AnswerReader {
                     names: self.take_names(),
                     deprecate_eof: self.deprecate_eof,
+                    is_unlimited: self.is_unlimited,
                     ..AnswerReader::default()
                 };
                 Some(Ok(answer))
             }
             Err(malformed) => Some(Err(malformed)),
         }
+    }
+
+    /// Whether the size of the result has made it fail.
+    pub(super) fn is_too_large(&self) -> bool {
+        self.rows_bytes > ROWS_BYTES_MAX && !self.is_unlimited
     }
 
     /// Returns the column names of the result set that was just completed.
@@ -154,7 +162,7 @@ impl AnswerReader {
             return Ok(Some(Answer::Rows(std::mem::take(&mut self.rows))));
         }
         self.rows_bytes += payload.len() + (columns as usize + 1) * size_of::<Value>();
-        let row = parse_row(payload, columns).filter(|_| self.rows_bytes <= ROWS_BYTES_MAX);
+        let row = parse_row(payload, columns).filter(|_| !self.is_too_large());
         self.rows.push(row.ok_or(Malformed)?);
         Ok(None)
     }
