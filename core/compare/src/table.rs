@@ -26,11 +26,16 @@ enum Definitions {
     Equal(Box<[Definition; 2]>),
 }
 
+const MEMORY_TABLES: &str = "SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.tables \
+    WHERE TABLE_SCHEMA <> 'information_schema' AND ENGINE = 'MEMORY'";
+
 /// Compares tables one after another.
 #[derive(Default)]
 pub(crate) struct Tables {
     /// How many attempts in a row have met a statement-format write.
     spoiled_attempts: u32,
+    /// The replica's `MEMORY` tables. It logs a `TRUNCATE` when one is first opened after a restart.
+    in_memory: Option<Vec<Name>>,
 }
 
 impl Tables {
@@ -73,6 +78,16 @@ impl Tables {
         servers: &mut Servers<'_>,
         name: &Name,
     ) -> Result<Option<TableResult>, Error> {
+        if self.in_memory.is_none() {
+            let rows = servers.rows(Side::Replica, MEMORY_TABLES)?.into_iter();
+            let names = rows.filter_map(|row| <[String; 2]>::try_from(row).ok());
+            self.in_memory = Some(names.map(Name::from).collect());
+        }
+        if self.in_memory.iter().any(|tables| tables.contains(name)) {
+            let reason =
+                "it is a MEMORY table, and opening it could give the replica an errant GTID";
+            return Err(Error::Unreadable(reason.to_owned()));
+        }
         let definitions = match definitions(servers, name)? {
             Definitions::Dropped => return Ok(None),
             Definitions::Different(difference) => {
