@@ -163,6 +163,7 @@ string_enum! {
         UnpersistedRole = "unpersisted_role",
         RowsDiffer = "rows_differ",
         UnacknowledgedGtids = "unacknowledged_gtids",
+        Settings = "settings",
     }
 }
 

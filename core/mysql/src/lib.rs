@@ -8,15 +8,18 @@
 mod action;
 mod conversation;
 mod gtid_wait;
+mod inexact;
 mod observation;
 mod privileges;
 mod questions;
 mod rows;
 mod session;
+mod shared_settings;
 
 pub use action::{Action, Dialect, StoreAccount, Threads};
 pub use conversation::{Change, ChangeError, Conversation, Next, Unobserved, Visit, VisitResult};
 pub use gtid_wait::GtidWait;
+pub use inexact::{InexactColumn, Inexactness};
 pub use observation::{
     Channel, ClientSession, FOREVER_MS, Group, Lock, ObjectName, Observation, OpenWrites, Subject,
 };
@@ -25,6 +28,7 @@ pub use privileges::Privilege;
 pub use questions::SESSIONS_MAX;
 pub use questions::{Details, FIXED_CLOCK_S, Question, QuestionError, RDS_RETENTION};
 pub use session::{Io, Reader, Session, SessionError, is_user_database, on, require};
+pub use shared_settings::DifferentSetting;
 
 /// `ER_LOCK_WAIT_TIMEOUT`.
 pub const LOCK_WAIT_TIMEOUT: u16 = 1205;

@@ -49,7 +49,7 @@ const VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name LIKE 'rpl_sem
     'replica_skip_errors', 'slave_skip_errors', 'tls_version', 'persisted_globals_load', \
     'group_replication_group_name', 'master_info_repository', 'relay_log_info_repository', \
     'replica_exec_mode', 'slave_exec_mode', 'replica_type_conversions', 'slave_type_conversions', \
-    'binlog_encryption')";
+    'binlog_encryption', 'lower_case_table_names', 'system_time_zone', 'time_zone')";
 
 const SETTINGS: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('sync_binlog', \
     'innodb_flush_log_at_trx_commit', 'binlog_expire_logs_seconds', 'binlog_expire_logs_auto_purge', \

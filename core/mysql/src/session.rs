@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use kingbus_api::schema::SYSTEM_DATABASES;
+use kingbus_base::sql::identifier;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::failover_state::Server;
 use kingbus_source::Reply;
@@ -181,6 +182,34 @@ impl Session<'_> {
         };
         let query = "SELECT USER, HOST FROM information_schema.processlist WHERE COMMAND LIKE 'Binlog Dump%'";
         Ok(self.rows(query)?.into_iter().filter_map(reader).collect())
+    }
+
+    /// Returns the statements that disable the scheduled events as replication would. A copy of the source has
+    /// them enabled, and each run would be an errant transaction.
+    pub fn statements_to_disable_events(
+        &mut self,
+        seen: &Observation,
+    ) -> Result<Vec<String>, SessionError> {
+        let keyword = seen.release().event_replica_keyword();
+        let statement = |row: Vec<String>| {
+            let [database, name, definer] = <[String; 3]>::try_from(row).ok()?;
+            // The event would otherwise get this account as its definer. A role has no host.
+            let definer = match definer.rsplit_once('@').unwrap_or((&definer, "")) {
+                (role, "") => identifier(role),
+                (user, host) => format!("{}@{}", identifier(user), identifier(host)),
+            };
+            let [database, name] = [database, name].map(|name| identifier(&name));
+            Some(format!(
+                "ALTER DEFINER = {definer} EVENT {database}.{name} DISABLE ON {keyword}"
+            ))
+        };
+        let query = "SELECT EVENT_SCHEMA, EVENT_NAME, DEFINER FROM information_schema.events \
+            WHERE STATUS = 'ENABLED'";
+        Ok(self
+            .rows(query)?
+            .into_iter()
+            .filter_map(statement)
+            .collect())
     }
 
     /// Keeps every other command from changing the server, until this session ends. A session can take the

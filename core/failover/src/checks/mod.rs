@@ -9,7 +9,7 @@ use kingbus_api::failover::{Check, CheckCode};
 use kingbus_binlog::Flavor;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::failover_state::Server;
-use kingbus_mysql::{ENABLED, Lock, Observation, Privilege, printable};
+use kingbus_mysql::{DifferentSetting, ENABLED, Lock, Observation, Privilege, printable};
 
 pub(crate) use self::channels::obstacle_to_connect;
 pub(crate) use self::history::mismatch_blocker;
@@ -193,6 +193,13 @@ pub(crate) fn candidate(topology: Topology<'_>, server: &Server) -> Checks {
         checker.catch_up();
         checker.semi_sync();
         checker.privileges();
+    }
+    if let Some(source) = &topology.view.applied.catalog.identity {
+        for setting in DifferentSetting::between(&source.variables, &seen.variables) {
+            checker
+                .checks
+                .warn(CheckCode::Settings, format!("It {setting}."));
+        }
     }
     checker.checks.warnings.extend(disabled_events(seen));
     checker.checks.warnings.extend(unchecked(seen));
