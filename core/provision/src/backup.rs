@@ -1,17 +1,14 @@
 //! Decides whether and how a server is backed up, and whether the result belongs to the stream.
 
-use kingbus_api::warning::Warning;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::failover_state::Server;
-use kingbus_mysql::{Observation, on, require};
-use kingbus_source::Release;
+use kingbus_mysql::{Observation, on};
 
+use crate::dump::{self, Dump};
 use crate::error::{Error, Problem};
 use crate::history::{History, gtids};
 use crate::inspection::refuse_node;
 use crate::marker;
-use crate::rebuild::{dump, safety};
-use crate::tools::Tools;
 use crate::waits::POLL_MS;
 use crate::world::World;
 
@@ -28,15 +25,6 @@ pub struct Subject {
     pub gtids: GtidSet,
     /// Whether its rows are known to differ from the source's.
     pub differs: bool,
-}
-
-/// How to dump it. The shell adds the connection options.
-pub struct DumpPlan {
-    pub tools: Tools,
-    pub options: Vec<&'static str>,
-    pub warnings: Vec<Warning>,
-    /// A `FLOAT` column with values that the dump changes.
-    pub rounded_column: Option<String>,
 }
 
 impl Subject {
@@ -77,12 +65,7 @@ impl Subject {
         }
         Ok(Subject {
             server: server.clone(),
-            // MariaDB logs a transaction before it shows it.
-            gtids: if seen.is_mariadb() {
-                cluster.stored.through(&seen.replicated)
-            } else {
-                logged.clone()
-            },
+            gtids: dump::earliest(&seen, &cluster.stored),
             logged,
             differs,
             seen,
@@ -94,74 +77,20 @@ impl Subject {
     }
 
     /// Without `allows_lock`, it refuses to block the writes of a writable server.
-    pub fn plan_dump(&self, world: &mut dyn World, allows_lock: bool) -> Result<DumpPlan, Error> {
-        let Subject { server, seen, .. } = self;
-        let refuse = |reason: String| Err(Problem::CannotBackUp(reason).of(server));
-        let mut privileges = dump::TO_DUMP.to_vec();
-        if !seen.is_mariadb() && seen.release().has_dynamic_privileges() {
-            privileges.push("XA_RECOVER_ADMIN");
-        }
-        require(server, seen, &privileges)?;
-        dump::refuse_partial_revokes(world, server)?;
-        let tools = world.tools(seen.release().flavor())?;
-        let series = |Release([major, minor, _])| format!("{major}.{minor}");
-        let (own, of_tool) = (series(seen.release()), series(tools.release));
-        if own != of_tool {
-            let tool = &tools.dump;
-            return refuse(format!(
-                "{tool} is of version {of_tool}. Put that of {own} first on the PATH"
-            ));
-        }
-        let mut warnings = Vec::new();
-        let locked_table = dump::other_engine_table(world, server)?;
-        if let Some(table) = &locked_table {
-            if seen.is_writable() && !allows_lock {
-                return refuse(format!(
-                    "because of {table}, a dump blocks all writes until it ends. Back up a read-only \
-                     replica, or add --allow-lock"
-                ));
-            }
-            warnings.push(Warning::Advice(format!(
-                "Because of {table}, writes on {server} wait until the dump ends."
-            )));
-        }
-        let rounded_column = dump::rounded_float(world, server)?;
-        if let Some(column) = &rounded_column {
-            warnings.push(Warning::Incomplete(format!(
-                "A dump rounds FLOAT values, such as those in {column}, to six digits. A physical backup \
-                 keeps them."
-            )));
-        }
-        if !safety::prepared_transactions(world, server, seen)?.is_empty() {
-            return refuse(
-                "it has prepared XA transactions, which a dump leaves out. Wait until they end, or take a \
-                 physical backup"
-                    .to_owned(),
+    pub fn plan_dump(&self, world: &mut dyn World, allows_lock: bool) -> Result<Dump, Error> {
+        let stored = world.cluster()?.stored;
+        let dump = Dump::plan(world, &self.server, &self.seen, &stored)?;
+        if let Some(table) = &dump.locked_table
+            && self.seen.is_writable()
+            && !allows_lock
+        {
+            let reason = format!(
+                "because of {table}, a dump blocks all writes until it ends. Back up a read-only replica, or \
+                 add --allow-lock"
             );
+            return Err(Problem::CannotBackUp(reason).of(&self.server));
         }
-        let mut options = dump::options(&tools, locked_table.is_some());
-        options.push("--no-tablespaces");
-        options.extend(seen.is_mariadb().then_some("--master-data=2"));
-        Ok(DumpPlan {
-            tools,
-            options,
-            warnings,
-            rounded_column,
-        })
-    }
-
-    /// Fails if a backup's GTIDs are older than the server's were before it. A restore would then apply
-    /// transactions twice.
-    pub fn check_position(&self, backup: &GtidSet) -> Result<(), Error> {
-        let missing = self.gtids.minus(backup);
-        if missing.is_empty() {
-            return Ok(());
-        }
-        let reason = format!(
-            "the position that the tool reports is missing {}, which the server had before",
-            gtids(&missing)
-        );
-        Err(Problem::CannotBackUp(reason).of(&self.server))
+        Ok(dump)
     }
 }
 

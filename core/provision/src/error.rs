@@ -39,6 +39,12 @@ pub enum Error {
          up a server that is up to date."
     )]
     BackupTooOld(String),
+    #[error("The dump has ended early.")]
+    DumpTruncated,
+    #[error("The dump does not say which transactions it has.")]
+    DumpWithoutPosition,
+    #[error("The position that the tool reports is missing {0}, which the server had before.")]
+    PositionTooOld(String),
 }
 
 /// What is wrong with a server. Each text follows its address.
@@ -252,11 +258,20 @@ pub enum Problem {
     PartialRevoke(String),
     #[error("cannot be backed up: {0}.")]
     CannotBackUp(String),
+    #[error("cannot be dumped: {0}.")]
+    CannotBeDumped(String),
     #[error(
-        "cannot be loaded from a dump, which would round the FLOAT values in {0} to six digits. Nothing was \
-         changed. Use --method clone, or restore a physical backup and run `kingbus replicas attach`."
+        "has had long statements for 10 minutes, now in session {0}. A dump would make writes wait for them. \
+         Try again later, or use a replica."
     )]
-    RoundedFloats(String),
+    LongStatement(String),
+    #[error(
+        "cannot be loaded from a dump, which would change {0}. Nothing was changed. Use --method clone, restore \
+         a physical backup and run `kingbus replicas attach`, or name those columns in --accept-inexact."
+    )]
+    Inexact(String),
+    #[error("{0}, or add --ignore-settings.")]
+    DifferentSetting(String),
     #[error("could not be cloned, and may be empty now: {0}. Run this command again.")]
     CloneFailed(String),
     #[error(

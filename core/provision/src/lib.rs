@@ -13,8 +13,8 @@ mod attach;
 pub mod backup;
 mod channel;
 mod cluster;
-mod deferred_gtids;
 mod detach;
+pub mod dump;
 mod error;
 mod history;
 mod inspection;
@@ -25,22 +25,20 @@ mod rebuild;
 mod salvage;
 mod semi_sync;
 mod settings;
-mod tools;
 mod waits;
 mod world;
 
 pub use self::attach::Attach;
 pub use self::channel::{Ca, ChannelSettings};
 pub use self::cluster::Cluster;
-pub use self::deferred_gtids::DeferredGtids;
 pub use self::detach::Detach;
+pub use self::dump::{Dump, Tools};
 pub use self::error::{Error, Problem};
 pub use self::inspection::candidate_address;
 pub use self::plan::{Plan, Step};
 pub use self::prepare::{Account, Prepare};
 pub use self::rebuild::{Method, Rebuild};
 pub use self::salvage::{Salvage, SalvageReader};
-pub use self::tools::{Dump, Tools};
 pub use self::world::{Login, SESSION, Task, World};
 
 /// A change to one or more servers.

@@ -7,9 +7,9 @@ use kingbus_mysql::Io;
 use kingbus_source::Reply;
 
 use crate::cluster::Cluster;
+use crate::dump::{Dump, Tools};
 use crate::error::Error;
 use crate::salvage::Salvage;
-use crate::tools::{Dump, Tools};
 
 /// Sets up a new session. It stays idle while a dump is loaded. A statement that waits for a lock makes the
 /// application's statements queue behind it.

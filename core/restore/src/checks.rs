@@ -1,7 +1,7 @@
 //! Finds what would make a restore fail, hang, or end with wrong data without an error.
 
 use kingbus_binlog::gtid::GtidSet;
-use kingbus_mysql::{Observation, Privilege, printable};
+use kingbus_mysql::{DifferentSetting, Observation, Privilege, printable};
 
 use crate::error::RestoreError;
 use crate::server::{Server, is_of_restore, name_in};
@@ -215,6 +215,10 @@ pub(crate) fn server_blockers(seen: &Observation, target: &Target) -> Vec<String
         all.push(format!(
             "Commits would wait for a semi-sync replica. Run SET GLOBAL rpl_semi_sync_{role}_enabled = OFF."
         ));
+    }
+    let different = DifferentSetting::between(&target.source_variables, &seen.variables);
+    for setting in different.iter().filter(|one| one.changes_data()) {
+        all.push(format!("The server {setting}, or add --ignore-settings."));
     }
     if let Some(grant) = seen.missing_grant(&PRIVILEGES) {
         all.push(format!(

@@ -25,6 +25,8 @@ mod server;
 pub mod tables;
 mod watch;
 
+use std::collections::BTreeMap;
+
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_source::Release;
 
@@ -51,6 +53,8 @@ pub struct Target {
     /// The release that wrote the last of them.
     pub release: Option<Release>,
     pub service_tables: ServiceTables,
+    /// The source's variables with which the server's are compared.
+    pub source_variables: BTreeMap<String, String>,
 }
 
 impl Target {

@@ -31,12 +31,6 @@ const PRIVILEGES: [&str; 14] = [
 /// The session is idle during the load.
 const SESSION: &str = "SET SESSION wait_timeout = 2592000, sql_log_bin = 0";
 
-/// With these, the server accepts any row and any function that the source did.
-const VARIABLES: [(&str, &str); 2] = [
-    ("max_allowed_packet", "1073741824"),
-    ("log_bin_trust_function_creators", "ON"),
-];
-
 /// A server into which a dump is being loaded.
 pub struct Load<'a> {
     server: Server<'a>,
@@ -90,7 +84,7 @@ pub fn check_empty(
 }
 
 impl<'a> Load<'a> {
-    /// Clears the server's GTIDs, stops its scheduled events, and sets aside the account of this session.
+    /// Clears the server's GTIDs, and stops its scheduled events.
     pub fn begin(
         mut server: Server<'a>,
         target: &Target,
@@ -101,43 +95,28 @@ impl<'a> Load<'a> {
         if server.seen.is_on("event_scheduler") {
             server.set("event_scheduler", "OFF")?;
         }
-        for (name, value) in VARIABLES {
-            server.set(name, value)?;
-        }
         if server.seen.is_on("log_bin") || !server.seen.is_mariadb() {
             server.execute(server.seen.release().reset_binlog())?;
         }
         if server.seen.is_mariadb() {
             server.execute("SET GLOBAL gtid_slave_pos = ''")?;
         }
-        for table in account_tables(server.seen.release()) {
-            server.execute(&format!(
-                "CREATE TEMPORARY TABLE mysql.own_{table} ENGINE = InnoDB AS SELECT * FROM mysql.{table} \
-                 WHERE CAST(CONCAT(User, '@', Host) AS BINARY) = CAST(CURRENT_USER() AS BINARY)"
-            ))?;
-        }
         Ok(Load { server })
     }
 
-    /// Activates the backup's accounts, except that this session's keeps its password and its privileges.
-    pub fn finish(mut self, gtids: &GtidSet) -> Result<(), RestoreError> {
+    /// Returns how many scheduled events it has disabled.
+    pub fn finish(mut self, gtids: &GtidSet) -> Result<usize, RestoreError> {
         let server = &mut self.server;
-        for table in account_tables(server.seen.release()) {
-            server.execute(&format!(
-                "REPLACE INTO mysql.{table} SELECT * FROM mysql.own_{table}"
-            ))?;
-            server.execute(&format!("DROP TEMPORARY TABLE mysql.own_{table}"))?;
-        }
-        server.execute("FLUSH NO_WRITE_TO_BINLOG PRIVILEGES")?;
-        for (name, _) in VARIABLES {
-            let previous = server.seen.variable(name).to_owned();
-            server.set(name, &previous)?;
+        let events = server.disable_events()?;
+        if server.seen.is_on("event_scheduler") {
+            server.set("event_scheduler", "ON")?;
         }
         server.refresh()?;
         if !server.seen.executed.is_empty() {
             return Err(RestoreError::ClientWrites);
         }
-        add_gtids(server, gtids)
+        add_gtids(server, gtids)?;
+        Ok(events)
     }
 }
 
@@ -199,15 +178,4 @@ fn add_gtids(server: &mut Server<'_>, gtids: &GtidSet) -> Result<(), RestoreErro
     };
     server.execute(&statement)?;
     server.refresh()
-}
-
-/// Returns the tables with an account's password and global privileges.
-fn account_tables(release: Release) -> &'static [&'static str] {
-    if release.flavor().is_mariadb() {
-        &["global_priv"]
-    } else if release.has_dynamic_privileges() {
-        &["user", "global_grants"]
-    } else {
-        &["user"]
-    }
 }

@@ -252,6 +252,9 @@ impl<'a> Restore<'a> {
                 "replica_pending_jobs_size_max",
                 WORKER_QUEUE_BYTES.to_string(),
             ),
+            ("log_bin_trust_function_creators", "ON".to_owned()),
+            // The binlog does not say that the source has created a table without it.
+            ("innodb_strict_mode", "OFF".to_owned()),
         ] {
             let previous = self.server.seen.variable(name).to_owned();
             if !previous.is_empty() && previous != value {

@@ -178,6 +178,16 @@ impl<'a> Server<'a> {
             .map(drop)
     }
 
+    /// Disables the scheduled events as on a replica, and returns their number. The session must be unlogged.
+    pub(crate) fn disable_events(&mut self) -> Result<usize, RestoreError> {
+        assert!(self.is_locked, "disabled events without the lock");
+        let statements = on(self.io, self.address).statements_to_disable_events(&self.seen)?;
+        for statement in &statements {
+            self.execute(statement)?;
+        }
+        Ok(statements.len())
+    }
+
     pub(crate) fn client_writes(&mut self) -> Result<Option<String>, RestoreError> {
         self.value(CLIENT_WRITES)
     }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use kingbus_api::schema::KnownTable;
 use kingbus_mysql::{Privilege, is_user_database, printable};
 use kingbus_schema::{
-    Ddl, DdlKind, Name, Statement, fold_case, is_system_database, service_tables,
+    CreatedObjects, Ddl, DdlKind, Name, Statement, fold_case, is_system_database, service_tables,
 };
 
 use crate::error::RestoreError;
@@ -15,6 +15,13 @@ const DATABASES: &str = "SELECT SCHEMA_NAME FROM information_schema.schemata";
 
 const COLUMNS: &str =
     "SELECT TABLE_SCHEMA, TABLE_NAME, COLUMN_NAME FROM information_schema.columns";
+
+const OBJECTS: [&str; 4] = [
+    "SELECT 'TRIGGER', TRIGGER_SCHEMA, TRIGGER_NAME FROM information_schema.triggers",
+    "SELECT ROUTINE_TYPE, ROUTINE_SCHEMA, ROUTINE_NAME FROM information_schema.routines",
+    "SELECT 'VIEW', TABLE_SCHEMA, TABLE_NAME FROM information_schema.views",
+    "SELECT 'EVENT', EVENT_SCHEMA, EVENT_NAME FROM information_schema.events",
+];
 
 /// The starts of the columns that a binlog has and `information_schema` may hide.
 const HIDDEN_COLUMNS: [&str; 5] = [
@@ -95,6 +102,39 @@ impl Tables {
         }
         check
     }
+}
+
+/// Names the objects that the binlog has created in the server's databases, and that the server does not have.
+pub fn missing_objects(
+    server: &mut Server<'_>,
+    created: &CreatedObjects,
+) -> Result<Option<String>, RestoreError> {
+    let databases = BTreeSet::from_iter(
+        server
+            .rows(DATABASES)?
+            .concat()
+            .iter()
+            .map(|name| fold_case(name)),
+    );
+    let mut own = BTreeSet::new();
+    for query in OBJECTS {
+        for row in server.rows(query)? {
+            own.insert(Vec::from_iter(row.iter().map(|part| fold_case(part))));
+        }
+    }
+    // Without this privilege, the account sees no triggers.
+    let sees_triggers = ["TRIGGER", "ALL PRIVILEGES"]
+        .iter()
+        .any(|name| server.seen.privileges.contains(*name));
+    let mut missing = Vec::new();
+    for (kind, (database, name)) in created.iter() {
+        let is_visible = databases.contains(database) && (sees_triggers || *kind != "TRIGGER");
+        let kind = fold_case(kind);
+        if is_visible && !own.contains(&vec![kind.clone(), database.clone(), name.clone()]) {
+            missing.push(format!("{kind} {database}.{name}"));
+        }
+    }
+    Ok((!missing.is_empty()).then(|| listed(&missing)))
 }
 
 impl TableCheck {

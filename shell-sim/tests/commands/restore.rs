@@ -5,6 +5,7 @@ use kingbus_binlog::gtid::GtidSet;
 use kingbus_binlog::scn::Scn;
 use kingbus_mysql::StoreAccount;
 use kingbus_restore::error::RestoreError;
+use kingbus_provision::dump::position_statement;
 use kingbus_restore::load::{self, Load};
 use kingbus_restore::{Restore, SESSION, Server, Settings, Target};
 use kingbus_sim::models::server::Version;
@@ -122,7 +123,9 @@ impl Request {
         world.fleet.note(format!("a new server, {origin:?}"));
         world.fleet.reinstall_target();
         if origin != Origin::Archive {
-            let loaded = world.load(&self.dump(), origin == Origin::Loaded);
+            let release = Release::of(world.fleet.servers[TARGET].options.version.text());
+            let position = position_statement(release, &self.backup);
+            let loaded = world.load(&self.dump(), (origin == Origin::Loaded).then_some(&*position));
             loaded.expect("there are no faults");
         }
         // A physical copy of MySQL 5.7 has only the GTIDs of the binlog files that were closed.
@@ -166,7 +169,7 @@ impl Request {
         let address = address(TARGET);
         if origin == Origin::Archive {
             // The client program loads the dump while this session waits.
-            world.load_before("REPLACE INTO mysql.", self.dump());
+            world.load_before("SELECT EVENT_SCHEMA, EVENT_NAME", self.dump());
             let server = Server::inspect(world.phase(), &address, &stored)?;
             Load::begin(server, &target, release)?.finish(&self.backup)?;
         } else {

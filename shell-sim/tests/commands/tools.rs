@@ -6,9 +6,10 @@ use kingbus_binlog::gtid::{Gtid, GtidSet};
 use kingbus_log::state::failover_state::Server as Address;
 use kingbus_mysql::SessionError;
 use kingbus_protocol::packet::write_packet;
-use kingbus_provision::{DeferredGtids, Dump, Error, SESSION, Salvage};
+use kingbus_provision::dump::{DATABASE_START, LoadFilter, position_statement};
+use kingbus_provision::{Error, SESSION, Salvage};
 use kingbus_sim::models::server::{Entry, LOAD, Version};
-use kingbus_source::Reply;
+use kingbus_source::{Release, Reply};
 
 use super::fleet::{TARGET, address, server_at};
 use super::world::{ModelWorld, lost};
@@ -20,7 +21,7 @@ const DUMP_REQUEST_BYTES: usize = 11;
 pub(super) fn dump_text(version: Version, gtids: &GtidSet, rows: &GtidSet) -> String {
     let line = |set: &GtidSet| set.to_string().replace('\n', "");
     let position = match version {
-        Version::MariaDb => format!("SET GLOBAL gtid_slave_pos='{}'", line(&gtids.position())),
+        Version::MariaDb => format!("-- SET GLOBAL gtid_slave_pos='{}'", line(&gtids.position())),
         Version::V5_7 => format!("SET @@GLOBAL.GTID_PURGED='{}'", line(gtids)),
         _ => format!("SET @@GLOBAL.GTID_PURGED='+{}'", line(gtids)),
     };
@@ -29,41 +30,40 @@ pub(super) fn dump_text(version: Version, gtids: &GtidSet, rows: &GtidSet) -> St
         .map(|(tsid, gno, _)| Gtid { tsid, gno })
         .collect();
     format!(
-        "-- dump\n{position};{}`d`\nCREATE DATABASE IF NOT EXISTS d;\nDROP TABLE IF EXISTS d.t;\n\
+        "-- dump\n{position};\n{}`d`\nCREATE DATABASE IF NOT EXISTS d;\nDROP TABLE IF EXISTS d.t;\n\
          CREATE TABLE d.t (v INT);\n{LOAD}{};\n{LOAD}{};\n",
-        Dump::FIRST_DATABASE,
+        DATABASE_START,
         line(&first),
         line(&rows.minus(&first))
     )
 }
 
 impl ModelWorld {
-    pub(super) fn dump(&mut self, donor: usize) -> Result<String, SessionError> {
+    /// Returns a dump, and the statement that sets its GTIDs.
+    pub(super) fn dump(&mut self, donor: usize) -> Result<(String, String), SessionError> {
         self.before_call(true)?;
         let donor = &self.fleet.servers[donor];
         if !donor.is_up() {
             return Err(lost());
         }
-        Ok(dump_text(
-            donor.options.version,
-            donor.executed(),
-            &donor.rows(),
+        let version = donor.options.version;
+        Ok((
+            dump_text(version, donor.executed(), &donor.rows()),
+            position_statement(Release::of(version.text()), donor.executed()),
         ))
     }
 
     /// Pipes a dump into the target, as the CLI does.
-    pub(super) fn load(&mut self, dump: &str, sets_gtids: bool) -> Result<(), SessionError> {
-        let mut filter = DeferredGtids::default();
-        let mut input = filter.take(dump.as_bytes()).into_owned();
-        if sets_gtids {
-            input.extend(filter.finish());
-        }
-        let input = String::from_utf8(input).expect("it is text");
-        let input = input
-            .replace("@@GLOBAL.GTID_PURGED=", "GLOBAL gtid_purged = ")
-            .replace("gtid_slave_pos=", "gtid_slave_pos = ");
+    pub(super) fn load(&mut self, dump: &str, last: Option<&str>) -> Result<(), SessionError> {
+        let mut input = Vec::new();
+        LoadFilter::default().take(dump.as_bytes(), &mut input);
+        let mut input = String::from_utf8(input).expect("it is text");
+        input.extend(last.map(|statement| format!("{statement};")));
         let session = self.log_in(TARGET, "SET SESSION sql_log_bin = 0")?;
-        let mut statements = input.lines().filter_map(|line| line.strip_suffix(';'));
+        let mut statements = input
+            .lines()
+            .filter(|line| !line.starts_with("--"))
+            .filter_map(|line| line.strip_suffix(';'));
         let result = statements.try_for_each(|sql| match self.execute(TARGET, session, sql)? {
             Reply::Error { code, message } => Err(SessionError::rejected(
                 &address(TARGET),

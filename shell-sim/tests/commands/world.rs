@@ -243,7 +243,7 @@ impl Io for ModelWorld {
             .pending_load
             .take_if(|(start, _)| statement.starts_with(*start))
         {
-            self.load(&dump, false)?;
+            self.load(&dump, None)?;
         }
         let session = match self.sessions.get(&server) {
             Some(session) => *session,
@@ -316,8 +316,8 @@ impl World for ModelWorld {
             Task::Save(salvage) => self.save(salvage),
             Task::Load(dump) => {
                 let donor = server_at(&dump.donor.host).expect("it is a model server");
-                let text = self.dump(donor)?;
-                Ok(self.load(&text, true)?)
+                let (text, position) = self.dump(donor)?;
+                Ok(self.load(&text, Some(&position))?)
             }
         }
     }

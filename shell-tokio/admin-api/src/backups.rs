@@ -37,6 +37,9 @@ pub struct BackupStatus {
     pub problem: Option<String>,
     /// Why it may fail to roll forward, although its tool has succeeded. None once it has passed a drill.
     pub caveat: Option<String>,
+    /// The values that a restore gets wrong, because a dump cannot hold them. None: it is exact.
+    #[serde(default)]
+    pub inexact: Option<String>,
     /// Its last drill.
     pub drill: Option<DrillStatus>,
 }
@@ -75,6 +78,7 @@ impl ArchiveStatus {
                 gtids: backup.gtids.clone(),
                 problem: recovery.state(listed).problem(),
                 caveat: backups.caveat(backup).map(str::to_owned),
+                inexact: backup.changed_values(),
                 drill: backups.last_drill_of(backup).map(|drill| (&**drill).into()),
             }
         };

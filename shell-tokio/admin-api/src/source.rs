@@ -106,6 +106,9 @@ pub struct ReplicaSettings {
     pub server_id: u32,
     /// The server UUID that replicas see.
     pub server_uuid: String,
+    /// The variables of the source that the nodes show as their own.
+    #[serde(default)]
+    pub source_variables: std::collections::BTreeMap<String, String>,
 }
 
 /// Query parameters of `GET /reader`.

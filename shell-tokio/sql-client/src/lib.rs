@@ -178,6 +178,11 @@ impl SqlClient {
         })
     }
 
+    /// See [`Client::allow_large_results`].
+    pub fn allow_large_results(&mut self) {
+        self.client.allow_large_results();
+    }
+
     pub fn flavor(&self) -> Flavor {
         self.client.flavor()
     }

@@ -25,8 +25,11 @@ pub struct Backup {
     pub taken_s: u64,
     /// Why it may not roll forward, although its tool has succeeded.
     pub caveat: Option<String>,
-    /// A `FLOAT` column whose values it has rounded.
+    /// A `FLOAT` column whose values a dump of release 1.2 has rounded.
     pub rounded_column: Option<String>,
+    /// Describes the values that it has changed, apart from those that the operator has accepted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub inexact: Option<String>,
     /// The fingerprint of the key that encrypted it.
     pub key: Option<String>,
     /// The consecutive ranges of the tool's output.
@@ -82,6 +85,13 @@ impl Backup {
     pub fn stored_bytes(&self) -> u64 {
         let sizes = self.pieces.iter().map(|piece| piece.object_bytes);
         sizes.fold(0, u64::saturating_add)
+    }
+
+    /// Describes the values that a restore gets wrong, if there are any.
+    pub fn changed_values(&self) -> Option<String> {
+        let rounded = self.rounded_column.as_ref();
+        let rounded = rounded.map(|column| format!("FLOAT values, such as in {column}"));
+        self.inexact.clone().or(rounded)
     }
 
     pub fn object(&self, kind: ObjectKind) -> ObjectName {

@@ -156,24 +156,40 @@ impl<'a> Recovery<'a> {
     /// Returns the names of the backups to delete: those that are older than `keep_s`, and have a good
     /// successor. Until then, even a corrupt one is kept, since a copy may repair it.
     pub(crate) fn expired_backups(&self, keep_s: u64, unix_s: u64) -> Vec<&'a str> {
+        let replaced = self
+            .replacement(keep_s, unix_s)
+            .into_iter()
+            .flat_map(|(_, old)| old);
+        replaced.map(|listed| &*listed.backup.name).collect()
+    }
+
+    /// Returns a successor, and the old backups that it replaces. An inexact one replaces only its like.
+    fn replacement(
+        &self,
+        keep_s: u64,
+        unix_s: u64,
+    ) -> Option<(&'a ListedBackup, Vec<&'a ListedBackup>)> {
         let (all, now_s) = (self.backups.finished(), self.contents.time_s(unix_s));
-        let last_good = all.iter().rposition(|listed| self.is_good(listed));
-        let expired = all.iter().enumerate().filter(|(at, listed)| {
-            listed.written_s.saturating_add(keep_s) < now_s && Some(*at) < last_good
-        });
-        expired.map(|(_, listed)| &*listed.backup.name).collect()
+        let replaced_by = |at: usize| {
+            let is_exact = |listed: &ListedBackup| listed.backup.changed_values().is_none();
+            let old = Vec::from_iter(all[..at].iter().filter(|listed| {
+                listed.written_s.saturating_add(keep_s) < now_s
+                    && (is_exact(&all[at]) || !is_exact(listed))
+            }));
+            (!old.is_empty()).then_some((&all[at], old))
+        };
+        let good = all.iter().rposition(|listed| self.is_good(listed));
+        let sound = || all.iter().rposition(|listed| self.is_sound(listed));
+        good.and_then(replaced_by)
+            .or_else(|| sound().and_then(replaced_by))
     }
 
     /// Returns the backup that is about to replace others, unless the leader has read it since they became
     /// due. Nothing expires until it has.
     pub fn backup_to_check(&self, keep_s: u64, unix_s: u64) -> Option<&'a Arc<Backup>> {
-        let all = self.backups.finished();
-        let successor = all.iter().rfind(|listed| self.is_good(listed))?;
-        let expired = self.expired_backups(keep_s, unix_s);
-        let replaced = all
-            .iter()
-            .filter(|one| expired.contains(&&*one.backup.name));
+        let (successor, replaced) = self.replacement(keep_s, unix_s)?;
         let due_s = replaced
+            .iter()
             .map(|one| one.written_s.saturating_add(keep_s))
             .max()?;
         let now_s = self.contents.time_s(unix_s);
@@ -264,8 +280,15 @@ impl<'a> Recovery<'a> {
 
     /// Whether a backup may take the place of older ones.
     fn is_good(&self, listed: &ListedBackup) -> bool {
+        self.is_sound(listed) && listed.backup.changed_values().is_none()
+    }
+
+    /// Whether nothing speaks against a backup, except that it may be inexact.
+    fn is_sound(&self, listed: &ListedBackup) -> bool {
         let warnings = self.backups.warnings(&listed.backup);
-        !warnings.iter().any(BackupWarning::keeps_older_backups)
+        warnings
+            .iter()
+            .all(|one| matches!(one, BackupWarning::Inexact(_)))
             && self.state(listed) == BackupState::Usable
     }
 

@@ -16,13 +16,12 @@ pub enum Caveat {
 }
 
 /// A reason to doubt a backup.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BackupWarning<'a> {
     /// The text of a [`Caveat`] that no drill has cleared.
     Caveat(&'a str),
-    RoundedFloats {
-        column: &'a str,
-    },
+    /// See [`Backup::changed_values`].
+    Inexact(String),
     RestoreFailed {
         detail: &'a str,
     },
@@ -34,9 +33,7 @@ pub enum BackupWarning<'a> {
 impl Backups {
     pub fn warnings<'a>(&'a self, backup: &'a Backup) -> Vec<BackupWarning<'a>> {
         let mut warnings = Vec::from_iter(self.caveat(backup).map(BackupWarning::Caveat));
-        if let Some(column) = &backup.rounded_column {
-            warnings.push(BackupWarning::RoundedFloats { column });
-        }
+        warnings.extend(backup.changed_values().map(BackupWarning::Inexact));
         if let Some(drill) = self.deciding_drill(backup) {
             let detail = drill.detail.lines().next().unwrap_or_default();
             match drill.verdict() {
@@ -55,19 +52,6 @@ impl Backups {
         let verdict = self.deciding_drill(backup).map(|drill| drill.verdict());
         let caveat = backup.caveat.as_deref();
         caveat.filter(|_| verdict != Some(DrillVerdict::Passed))
-    }
-}
-
-impl BackupWarning<'_> {
-    /// Whether older backups are kept because of it.
-    pub(super) fn keeps_older_backups(&self) -> bool {
-        match self {
-            BackupWarning::Caveat(_)
-            | BackupWarning::RestoreFailed { .. }
-            | BackupWarning::Different { .. } => true,
-            // Older dumps have rounded the same columns.
-            BackupWarning::RoundedFloats { .. } => false,
-        }
     }
 }
 
@@ -92,9 +76,7 @@ impl fmt::Display for BackupWarning<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             BackupWarning::Caveat(text) => f.write_str(text),
-            BackupWarning::RoundedFloats { column } => {
-                write!(f, "its FLOAT values, such as in {column}, are rounded")
-            }
+            BackupWarning::Inexact(values) => write!(f, "it has changed {values}"),
             BackupWarning::RestoreFailed { detail } => {
                 write!(f, "a drill failed to restore it: {detail:.500}")
             }

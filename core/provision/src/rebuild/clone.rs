@@ -6,7 +6,7 @@ use kingbus_log::state::failover_state::Server;
 use kingbus_mysql::{SessionError, on, printable, require};
 use kingbus_source::Reply;
 
-use super::dump::other_engine_table;
+use crate::dump::other_engine_table;
 use crate::error::{Error, Problem};
 use crate::inspection::Inspection;
 use crate::marker::{self, last_clone};
@@ -45,8 +45,33 @@ pub(super) fn obstacle(
     if let Some(table) = other_engine_table(world, &donor.server)? {
         return Ok(Some(format!("a clone would leave {table} empty")));
     }
+    if bare_host(&donor.server.host).contains(':') {
+        return Ok(Some("CLONE does not take an IPv6 address".to_owned()));
+    }
+    let of_recipient = on(world, &recipient.server).rows(PLUGINS)?;
+    if let Some(obstacle) = plugin_conflict(&of_recipient, &on(world, &donor.server).rows(PLUGINS)?)
+    {
+        return Ok(Some(obstacle));
+    }
     let is_blind = !recipient.seen.is_on("performance_schema");
     Ok(is_blind.then(|| "without performance_schema, the result of a clone is unknown".to_owned()))
+}
+
+/// A recipient needs all of the donor's plugins, and cannot load semi-sync under both of its names.
+fn plugin_conflict(recipient: &[Vec<String>], donor: &[Vec<String>]) -> Option<String> {
+    let has = |plugins: &[Vec<String>], role: &str| {
+        plugins
+            .iter()
+            .any(|one| one.first() == Some(&format!("rpl_semi_sync_{role}")))
+    };
+    let roles = [["source", "master"], ["replica", "slave"]];
+    let mut pairs = roles
+        .into_iter()
+        .flat_map(|[new, old]| [(new, old), (old, new)]);
+    let (own, other) = pairs.find(|(own, other)| has(recipient, own) && has(donor, other))?;
+    Some(format!(
+        "it has the plugin rpl_semi_sync_{own}, and so cannot load the donor's rpl_semi_sync_{other}"
+    ))
 }
 
 pub(super) fn plan(

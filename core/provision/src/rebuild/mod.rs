@@ -9,13 +9,13 @@
 
 mod clone;
 mod donor;
-pub(crate) mod dump;
+mod dump;
 mod errant;
 pub(crate) mod safety;
 
 use kingbus_base::checksum::crc32c;
 use kingbus_log::state::failover_state::Server;
-use kingbus_mysql::{Action, Threads};
+use kingbus_mysql::{Action, DifferentSetting, Threads, on};
 
 use crate::attach::{self, Attach};
 use crate::channel::{Ca, on_each_channel};
@@ -35,6 +35,10 @@ pub struct Rebuild {
     pub method: Option<Method>,
     /// Databases that may be erased although the source does not have them.
     pub erased: Vec<String>,
+    /// The columns whose values a dump may change.
+    pub accepted_columns: Vec<String>,
+    /// Whether the server may differ from the source in settings that change its data.
+    pub ignores_settings: bool,
     /// The server logs in to the donor with it.
     pub login: Login,
 }
@@ -118,6 +122,13 @@ impl Rebuild {
         if verifies && self.attach.channel.ca == Ca::Unchanged {
             return Err(target.problem(Problem::CaNeeded));
         }
+        let different = DifferentSetting::between(&target.source.variables, &seen.variables);
+        if let Some(setting) = different
+            .iter()
+            .find(|one| one.changes_data() && !self.ignores_settings)
+        {
+            return Err(target.problem(Problem::DifferentSetting(setting.to_string())));
+        }
         let donor = donor::choose(world, target, self.donor.as_ref())?;
         let mut plan = Plan::default();
         let method = self.choose_method(world, target, &donor, &mut plan)?;
@@ -157,14 +168,7 @@ impl Rebuild {
         );
         match method {
             Method::Clone => clone::plan(world, target, &donor, &self.login, &mut plan)?,
-            Method::Dump => dump::plan(
-                world,
-                target,
-                &donor,
-                self.donor.is_some(),
-                &databases,
-                &mut plan,
-            )?,
+            Method::Dump => dump::plan(world, self, target, &donor, &databases, &mut plan)?,
         }
         let cluster = &target.cluster;
         if let Some(text) = cluster.known_difference(&cluster.source) {
@@ -220,6 +224,12 @@ impl Rebuild {
         target.seen.channels = Some(Vec::new());
         let (server, seen) = (&target.server, &target.seen);
         settings::install_plugins(&mut plan, server, seen);
+        let mut events = on(world, server).statements_to_disable_events(seen)?;
+        if !events.is_empty() {
+            events.insert(0, marker::UNLOGGED.to_owned());
+            let title = "Disable its scheduled events, as on any replica";
+            plan.sql_past_fence(server, seen.is_on("super_read_only"), title, events);
+        }
         self.attach.replicate(world, &target, &mut plan)?;
         if target.is_candidate() {
             plan.task(

@@ -8,22 +8,16 @@ use super::statements::{Outcome, unquoted};
 use super::{Entry, Server, SessionId, error, rows, value};
 use crate::models::source::mariadb::state;
 
-/// Queries for what no model server has: other engines, `FLOAT` columns, events, a list of sources to fail
-/// over to, and applier workers.
-const EMPTY_QUERIES: [&str; 5] = [
+/// Queries for what no model server has: other engines, JSON columns, row history, events, a list of
+/// sources to fail over to, and applier workers.
+const EMPTY_QUERIES: [&str; 7] = [
     "WHERE ENGINE <> 'InnoDB'",
-    "WHERE DATA_TYPE = 'float'",
+    "WHERE (DATA_TYPE = 'json'",
+    "WHERE GENERATION_EXPRESSION = 'ROW START'",
+    "WHERE TABLE_TYPE = 'SYSTEM VERSIONED'",
     "FROM information_schema.events ",
     "FROM mysql.replication_asynchronous_connection_failover ",
     "FROM performance_schema.replication_applier_status_by_worker ",
-];
-
-/// A restore sets its own account aside with these, and no model dump has accounts.
-const IGNORED_STATEMENTS: [&str; 4] = [
-    "CREATE TEMPORARY TABLE mysql.",
-    "REPLACE INTO mysql.",
-    "DROP TEMPORARY TABLE mysql.",
-    "FLUSH NO_WRITE_TO_BINLOG PRIVILEGES",
 ];
 
 impl Server {
@@ -48,9 +42,6 @@ impl Server {
         let answer = self.dictionary(sql).or_else(|| self.plugin_query(sql));
         if let Some(reply) = answer.or_else(|| self.command_query(sql)) {
             return Some(Err(reply));
-        }
-        if IGNORED_STATEMENTS.iter().any(|one| sql.starts_with(one)) {
-            return Some(Ok(None));
         }
         if let Some(rest) = sql.strip_prefix("INSTALL PLUGIN ") {
             return self.install_plugin(id, rest.split(' ').next()?.trim_matches('`'));

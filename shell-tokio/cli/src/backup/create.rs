@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use clap::{Args, ValueEnum};
@@ -12,24 +12,27 @@ use kingbus_archive::{Backup, Caveat, FORMAT, Method};
 use kingbus_archive_storage::{BackupUpload, Bucket};
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::failover_state::Server;
+use kingbus_mysql::InexactColumn;
 use kingbus_platform::config::{units, user_input};
 use kingbus_platform::os;
 use kingbus_provision::backup::{Subject, check_gtids};
-use kingbus_restore::position::{DumpScanner, gtids_in};
+use kingbus_provision::dump::complete_position;
+use kingbus_restore::position::gtids_in;
 use serde_json::json;
 use tokio::runtime::Runtime;
 
 use super::new_name;
-use super::tool::{self, LOCK_TIMEOUT, STALL_TIMEOUT};
+use super::tool;
 use crate::archive::location::{ArchiveArgs, list_newest, refreshed_status};
 use crate::binlog::restore::job::clock_time;
 use crate::binlog::restore::writes::{ddl_during_dump, has_xa_prepare};
 use crate::client::Client;
 use crate::client::node_args::NodeArgs;
 use crate::servers::connections::Connections;
-use crate::servers::dump::{SecretFiles, command};
+use crate::servers::dump::Dumper;
 use crate::servers::login_args::LoginArgs;
 use crate::servers::mariadb_backup::{MARIADB_BACKUP, mariadb_backup_for};
+use crate::servers::programs::{SecretFiles, command};
 use crate::servers::provision_world::ProvisionWorld;
 use crate::servers::server_at;
 use crate::status::fetch_status;
@@ -57,6 +60,9 @@ pub(crate) struct CreateArgs {
     /// Let a dump block a writable server's writes, as it must for tables other than InnoDB
     #[arg(long)]
     allow_lock: bool,
+    /// Count a dump as good although it changes the values of these columns. Any part of a name may be *
+    #[arg(long, value_name = "DB.TABLE.COLUMN,...", value_delimiter = ',')]
+    accept_inexact: Vec<String>,
     /// Back up a server even if `kingbus replicas compare` has found that its rows differ
     #[arg(long)]
     force: bool,
@@ -65,7 +71,7 @@ pub(crate) struct CreateArgs {
     gtids_file: Option<PathBuf>,
     /// Instead of --host: a tool that writes a backup to its standard output
     #[arg(last = true, requires = "gtids_file")]
-    #[arg(conflicts_with_all = ["host", "port", "method", "allow_lock", "force"])]
+    #[arg(conflicts_with_all = ["host", "port", "method", "allow_lock", "accept_inexact", "force"])]
     command: Vec<OsString>,
     #[command(flatten)]
     login: LoginArgs,
@@ -124,6 +130,12 @@ impl CreateArgs {
                  with `kingbus backups drill`."
             )));
         }
+        if let Some(values) = &backup.inexact {
+            warn(Warning::Incomplete(format!(
+                "The dump has changed {values}, so it replaces no exact backup. Take a physical backup, or \
+                 name those columns in --accept-inexact."
+            )));
+        }
         let text = format!(
             "Created {} in {}: {}, stored as {}.",
             backup.name,
@@ -137,6 +149,7 @@ impl CreateArgs {
             "bytes": backup.bytes(),
             "stored_bytes": backup.stored_bytes(),
             "caveat": backup.caveat,
+            "inexact": backup.inexact,
         });
         done(&text, fields)
     }
@@ -149,10 +162,9 @@ impl CreateArgs {
         let server = server_at(host, self.port)?;
         let subject = Subject::inspect(&mut attempt.world, &server, self.force)?;
         let mut backup = match self.method {
-            MethodArg::Dump => attempt.dump(&server, &subject, self.allow_lock)?,
+            MethodArg::Dump => attempt.dump(&subject, self)?,
             MethodArg::MariadbBackup => attempt.physical(&server, &subject)?,
         };
-        subject.check_position(&backup.gtids)?;
         if subject.differs {
             backup.caveat = Some(Caveat::ServerDiffers(server.to_string()).to_string());
         }
@@ -186,25 +198,25 @@ fn check_archive(client: &Client, bucket: &Bucket) -> Result<()> {
 }
 
 impl Attempt {
-    fn dump(&mut self, server: &Server, subject: &Subject, allows_lock: bool) -> Result<Backup> {
-        let plan = subject.plan_dump(&mut self.world, allows_lock)?;
-        plan.warnings.iter().cloned().for_each(warn);
-        let (tools, mut files) = (&plan.tools, SecretFiles::default());
-        let mut dumper = command(
-            &tools.dump,
-            &self.world.connections,
-            server,
-            tools,
-            &mut files,
-        )?;
-        dumper.args(&plan.options);
-        let mut scanner = DumpScanner::default();
-        let draft = draft(Method::Dump, &tools.dump, Some(subject));
-        let mut backup = self.run(dumper, LOCK_TIMEOUT, draft, |bytes| scanner.take(bytes))?;
-        backup.gtids = check_gtids(&mut self.world, &scanner.finish(tools.release.flavor())?)?;
-        backup.rounded_column.clone_from(&plan.rounded_column);
+    fn dump(&mut self, subject: &Subject, args: &CreateArgs) -> Result<Backup> {
+        let dump = subject.plan_dump(&mut self.world, args.allow_lock)?;
+        let server = &dump.donor;
+        if let Some(table) = &dump.locked_table {
+            warn(Warning::Advice(format!(
+                "Because of {table}, writes on {server} wait until the dump ends."
+            )));
+        }
+        let (mut dumper, mut tool) = Dumper::start(&self.world.connections, &dump)?;
+        tool.args(&dump.options);
+        let draft = draft(Method::Dump, &dump.tools.dump, Some(subject));
+        let stored = self.run(tool, draft, |bytes| dumper.take(bytes));
+        let (mut backup, position) = dumper.finish(stored)?;
         // The session has been idle for as long as the dump took.
         self.world.disconnect();
+        backup.gtids = check_gtids(&mut self.world, &position)?;
+        let mut inexact = dump.inexact_columns(&mut self.world)?;
+        inexact.retain(|column| !column.is_among(&args.accept_inexact));
+        backup.inexact = (!inexact.is_empty()).then(|| InexactColumn::list(&inexact));
         let end = Subject::inspect(&mut self.world, server, subject.differs)?.logged;
         let caveat = match ddl_during_dump(&self.client, &backup.gtids, &end)? {
             Some(gtid) => Some(Caveat::Ddl(gtid)),
@@ -228,6 +240,8 @@ impl Attempt {
             &mut files,
         )?;
         copier
+            // It keeps every tablespace open.
+            .arg(format!("--open-files-limit={}", os::raise_open_files()))
             .args([
                 "--backup",
                 "--stream=mbstream",
@@ -237,20 +251,18 @@ impl Attempt {
             .current_dir(directory.path())
             .stderr(fs::File::create(&log)?);
         let draft = draft(Method::MariadbBackup, MARIADB_BACKUP, Some(subject));
-        let mut backup = self
-            .run(copier, STALL_TIMEOUT, draft, |_| {})
-            .map_err(|error| {
-                let log = String::from_utf8_lossy(&fs::read(&log).unwrap_or_default()).into_owned();
-                let lines = Vec::from_iter(log.lines());
-                anyhow!(
-                    "{error:#}\n{}",
-                    lines[lines.len().saturating_sub(LOG_LINES)..].join("\n")
-                )
-            })?;
+        let mut backup = self.run(copier, draft, |_| {}).map_err(|error| {
+            let log = String::from_utf8_lossy(&fs::read(&log).unwrap_or_default()).into_owned();
+            let lines = Vec::from_iter(log.lines());
+            anyhow!(
+                "{error:#}\n{}",
+                lines[lines.len().saturating_sub(LOG_LINES)..].join("\n")
+            )
+        })?;
         let mut info = INFO_FILES.iter().map(|name| directory.path().join(name));
         let info = info.find(|file| file.exists());
-        backup.gtids =
-            self.gtids_in(&info.context("mariadb-backup has not recorded its position.")?)?;
+        let info = info.context("mariadb-backup has not recorded its position.")?;
+        backup.gtids = self.gtids_in(&info, &subject.gtids)?;
         backup.taken_s = os::unix_time() + 1;
         Ok(backup)
     }
@@ -271,30 +283,24 @@ impl Attempt {
                 .ok()
         };
         let before = modified();
-        let mut backup = self.run(tool, STALL_TIMEOUT, draft, |_| {})?;
+        let mut backup = self.run(tool, draft, |_| {})?;
         if modified() == before {
             bail!(
                 "The command has not written --gtids-file {}.",
                 gtids_file.display()
             );
         }
-        backup.gtids = self.gtids_in(gtids_file)?;
+        backup.gtids = self.gtids_in(gtids_file, &GtidSet::new())?;
         backup.taken_s = os::unix_time() + 1;
         Ok(backup)
     }
 
-    fn run(
-        &mut self,
-        tool: Command,
-        start_timeout: Duration,
-        draft: Backup,
-        each: impl FnMut(&[u8]),
-    ) -> Result<Backup> {
+    fn run(&mut self, tool: Command, draft: Backup, each: impl FnMut(&[u8])) -> Result<Backup> {
         self.runtime.block_on(async {
             let upload = self
                 .upload
                 .insert(BackupUpload::start(&self.bucket, draft).await?);
-            let first_s = tool::stream(tool, start_timeout, upload, each).await?;
+            let first_s = tool::stream(tool, upload, each).await?;
             Ok(Backup {
                 taken_s: first_s + 1,
                 ..upload.end().await?
@@ -302,10 +308,11 @@ impl Attempt {
         })
     }
 
-    fn gtids_in(&mut self, file: &Path) -> Result<GtidSet> {
+    fn gtids_in(&mut self, file: &Path, earliest: &GtidSet) -> Result<GtidSet> {
         let text =
             user_input::read(file).map_err(|error| anyhow!("{}: {error}", file.display()))?;
-        Ok(check_gtids(&mut self.world, &gtids_in(&text)?)?)
+        let position = complete_position(gtids_in(&text)?, earliest)?;
+        Ok(check_gtids(&mut self.world, &position)?)
     }
 
     /// Writes the manifest, and checks that the node can use the backup.

@@ -146,10 +146,11 @@ fn row(backup: BackupStatus) -> [String; 7] {
         backup
             .drill
             .map_or("-".to_owned(), |drill| drill.result.replace('_', " ")),
-        match (backup.problem, backup.caveat) {
-            (Some(problem), _) => format!("unusable: {problem}"),
-            (None, Some(caveat)) => format!("usable, but {caveat}"),
-            (None, None) => "usable".to_owned(),
+        match (backup.problem, backup.inexact, backup.caveat) {
+            (Some(problem), ..) => format!("unusable: {problem}"),
+            (None, Some(values), _) => format!("inexact: it has changed {values}"),
+            (None, None, Some(caveat)) => format!("usable, but {caveat}"),
+            (None, None, None) => "usable".to_owned(),
         },
     ]
 }

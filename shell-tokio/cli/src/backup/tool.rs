@@ -12,19 +12,15 @@ use tokio::time::timeout;
 
 use crate::terminal::progress;
 
-/// A dump starts with a global lock. While it waits for that behind a long query, all writes wait too.
-pub(super) const LOCK_TIMEOUT: Duration = Duration::from_secs(60);
-
 /// A tool that writes nothing for this long is hung.
-pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(3_600);
+const STALL_TIMEOUT: Duration = Duration::from_secs(3_600);
 
 const READ_BYTES: usize = 1 << 20;
 
-/// Runs a tool to its end, and passes its output to `upload` and to `each`. It has `start_timeout` for its
-/// first byte. Returns when that came, in Unix seconds.
+/// Runs a tool to its end, and passes its output to `upload` and to `each`. Returns when its first byte came,
+/// in Unix seconds.
 pub(super) async fn stream(
     mut command: Command,
-    start_timeout: Duration,
     upload: &mut BackupUpload,
     mut each: impl FnMut(&[u8]),
 ) -> Result<u64> {
@@ -39,16 +35,9 @@ pub(super) async fn stream(
     let mut total = 0;
     let mut first_s = None;
     loop {
-        let limit = first_s.map_or(start_timeout, |_| STALL_TIMEOUT);
-        let len = timeout(limit, output.read(&mut buffer))
+        let len = timeout(STALL_TIMEOUT, output.read(&mut buffer))
             .await
-            .map_err(|_| {
-                anyhow::anyhow!(
-                    "{name} has written nothing for {} s. It may be waiting for a long query; \
-                 see SHOW PROCESSLIST.",
-                    limit.as_secs()
-                )
-            })??;
+            .with_context(|| format!("{name} has written nothing for an hour"))??;
         if len == 0 {
             break;
         }

@@ -92,8 +92,9 @@ impl Connections {
         let client = self.runtime.block_on(async {
             let mut client =
                 SqlClient::connect(&definition, &self.keys, &Logins::default(), options).await?;
-            // A dump tool logs in next, and would send the password to any server that asks for it.
+            // A client program logs in next, and would send the password to any server that asks for it.
             client.check_certificate()?;
+            client.allow_large_results();
             for statement in setup {
                 client.rows(statement.as_ref()).await?;
             }

@@ -1,125 +1,190 @@
-//! Pipes a donor's dump into a server, with the programs of its flavor.
+//! Runs a dump tool through a relay, and loads a dump with the client.
 
-use std::fmt::Write as _;
-use std::fs::{File, Permissions};
-use std::io::{ErrorKind, Read, Write};
+use std::fs::File;
+use std::io::{Read, Write};
 use std::os::fd::AsRawFd as _;
-use std::os::unix::fs::PermissionsExt as _;
-use std::process::{Child, Command, Stdio};
+use std::os::unix::net::{UnixListener, UnixStream};
+use std::process::{Command, Stdio};
+use std::thread::JoinHandle;
+use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail, ensure};
-use kingbus_api::input::bare_host;
-use kingbus_binlog::Flavor;
+use anyhow::{Context as _, Result, anyhow, ensure};
+use bytes::{Bytes, BytesMut};
+use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::failover_state::Server;
+use kingbus_mysql::on;
 use kingbus_platform::config::units;
-use kingbus_provision::{DeferredGtids, Dump, Tools};
-use kingbus_source::Release;
+use kingbus_protocol::packet::{Inbound, write_packet};
+use kingbus_provision::dump::{
+    DumpScanner, LoadSettings, Relay, complete_position, position_statement,
+};
+use kingbus_provision::{Dump, SESSION, Tools};
+use kingbus_sql_client::{Options, SqlClient};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use super::connections::Connections;
+use super::connections::{Connection, Connections};
+use super::programs::{Running, SecretFiles, command, with_options};
 use crate::terminal::progress;
 
-/// The last line of a dump is within this many bytes of its end.
-const TAIL_BYTES: usize = 256;
+const COMMAND_BYTES_MAX: usize = 16 << 20;
+
+/// A run of the dump tool, whose session is relayed by a thread.
+pub(crate) struct Dumper<'a> {
+    dump: &'a Dump,
+    scanner: DumpScanner,
+    socket: String,
+    relay: JoinHandle<Result<Option<GtidSet>>>,
+    _files: (SecretFiles, File),
+}
 
 /// A client that loads a dump without logging it.
 pub(crate) struct Loader {
     client: Running,
     name: String,
-    gtids: DeferredGtids,
+    settings: LoadSettings,
+    server: Server,
+    /// It keeps its privileges when the dump replaces the accounts.
+    session: Connection,
+    filtered: Vec<u8>,
     _files: SecretFiles,
 }
 
-/// Ends a program that is left behind by an error.
-pub(crate) struct Running(pub(crate) Child);
+/// The tool's end of the relay.
+struct ToolSocket {
+    stream: tokio::net::UnixStream,
+    input: BytesMut,
+    inbound: Inbound,
+}
 
-/// Files without a name, so that only this user can open them, and none outlives this process.
-#[derive(Default)]
-pub(crate) struct SecretFiles(Vec<File>);
+impl<'a> Dumper<'a> {
+    /// Also returns the tool, which the caller gives its options and runs.
+    pub(crate) fn start(
+        connections: &Connections,
+        dump: &'a Dump,
+    ) -> Result<(Dumper<'a>, Command)> {
+        let directory = tempfile::tempdir().context("cannot create a temporary directory")?;
+        // The path of a socket is limited to about 100 bytes.
+        let opened = File::open(directory.path())?;
+        opened.set_permissions(std::os::unix::fs::PermissionsExt::from_mode(0o700))?;
+        let socket = format!(
+            "/proc/{}/fd/{}/relay",
+            std::process::id(),
+            opened.as_raw_fd()
+        );
+        let listener = UnixListener::bind(&socket)?;
+        let mut files = SecretFiles::default();
+        let ssl = if dump.tools.release.flavor().is_mariadb() {
+            "ssl=0"
+        } else {
+            "ssl-mode=DISABLED"
+        };
+        let options =
+            format!("[client]\nprotocol=socket\nsocket={socket}\nuser=kingbus\npassword=\n{ssl}\n");
+        let tool = with_options(&dump.tools.dump, &options, &mut files)?;
+        let (settings, donor) = (connections.settings.clone(), dump.donor.clone());
+        let relay = std::thread::spawn(move || {
+            let (stream, _) = listener.accept()?;
+            drop((listener, directory));
+            run_relay(&Connections::new(settings)?, &donor, stream)
+        });
+        let dumper = Dumper {
+            dump,
+            scanner: DumpScanner::default(),
+            socket,
+            relay,
+            _files: (files, opened),
+        };
+        Ok((dumper, tool))
+    }
 
-impl SecretFiles {
-    /// Returns the path under which a child reads the text.
-    fn add(&mut self, text: &str) -> Result<String> {
-        let mut file = tempfile::tempfile().context("cannot create a temporary file")?;
-        file.set_permissions(Permissions::from_mode(0o600))?;
-        file.write_all(text.as_bytes())?;
-        let path = format!("/proc/{}/fd/{}", std::process::id(), file.as_raw_fd());
-        self.0.push(file);
-        Ok(path)
+    /// Takes the next bytes of the tool's output.
+    pub(crate) fn take(&mut self, bytes: &[u8]) {
+        self.scanner.take(bytes);
+    }
+
+    /// Adds the dump's GTIDs to the outcome of a tool that has ended.
+    pub(crate) fn finish<T>(mut self, outcome: Result<T>) -> Result<(T, GtidSet)> {
+        let (scanner, earliest) = (std::mem::take(&mut self.scanner), &self.dump.earliest);
+        let (outcome, relayed) = self.end(outcome)?;
+        let reported = scanner.finish(relayed.as_ref())?;
+        Ok((outcome, complete_position(reported, earliest)?))
+    }
+
+    /// If the relay has failed, the tool reports only a lost connection.
+    fn end<T>(self, outcome: Result<T>) -> Result<(T, Option<GtidSet>)> {
+        // This ends the wait for a tool that has never connected.
+        drop(UnixStream::connect(&self.socket));
+        let relayed = self
+            .relay
+            .join()
+            .map_err(|_| anyhow!("the relay has panicked"))??;
+        Ok((outcome?, relayed))
     }
 }
 
-pub(crate) fn find_tools(flavor: Flavor) -> Result<Tools> {
-    let [dump, client] = match flavor {
-        Flavor::MySql => ["mysqldump", "mysql"],
-        Flavor::MariaDb => ["mariadb-dump", "mariadb"],
-    };
-    version(client)?;
-    Ok(Tools {
-        dump: dump.to_owned(),
-        client: client.to_owned(),
-        release: release_of(dump, flavor)?,
-    })
-}
-
-/// Returns the release of a program on the `PATH`.
-pub(crate) fn release_of(program: &str, flavor: Flavor) -> Result<Release> {
-    let text = version(program)?;
-    let release = release_in(&text).filter(|release| release.flavor() == flavor);
-    release.with_context(|| {
-        format!(
-            "The {program} on the PATH is not {flavor}'s: {}",
-            text.trim()
-        )
-    })
-}
-
-fn version(program: &str) -> Result<String> {
-    match Command::new(program)
-        .args(["--no-defaults", "--version"])
-        .output()
-    {
-        Ok(output) => {
-            Ok(String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
-        }
-        Err(error) if error.kind() == ErrorKind::NotFound => {
-            bail!("This needs {program} on the PATH. Install its package for the server's version.")
-        }
-        Err(error) => Err(error).context(program.to_owned()),
+/// Returns once the tool has disconnected.
+fn run_relay(
+    connections: &Connections,
+    donor: &Server,
+    stream: UnixStream,
+) -> Result<Option<GtidSet>> {
+    let mut server = connections.open(donor, Options::default().timeout, &[] as &[&str])?;
+    let mut relay = Relay::start(&mut server, donor)?;
+    stream.set_nonblocking(true)?;
+    let mut tool = server.run(async |_| {
+        anyhow::Ok(ToolSocket {
+            stream: tokio::net::UnixStream::from_std(stream)?,
+            input: BytesMut::new(),
+            inbound: Inbound::new(COMMAND_BYTES_MAX),
+        })
+    })?;
+    server.run(async |client| {
+        tool.send(0, &relay.greeting()).await;
+        tool.next_command(client).await?;
+        tool.send(2, &Relay::LOGIN_OK).await;
+        anyhow::Ok(())
+    })?;
+    while let Some(command) = server.run(async |client| tool.next_command(client).await)? {
+        let command = relay.command(&mut server, &command)?;
+        server.send(&command)?;
     }
+    Ok(relay.gtids().cloned())
 }
 
-/// The tool's own version, which some print first, has only two parts.
-fn release_in(text: &str) -> Option<Release> {
-    let is_release = |word: &&str| {
-        word.starts_with(|c: char| c.is_ascii_digit()) && word.matches('.').count() >= 2
-    };
-    text.split_whitespace().find(is_release).map(Release::of)
+impl ToolSocket {
+    /// An error shows at the next read.
+    async fn send(&mut self, mut seq: u8, payload: &[u8]) {
+        let mut packet = Vec::new();
+        write_packet(&mut packet, &mut seq, payload);
+        let _ = self.stream.write_all(&packet).await;
+    }
+
+    /// Passes on the server's response meanwhile. Returns `None` once the tool has quit or died.
+    async fn next_command(&mut self, server: &mut SqlClient) -> Result<Option<Bytes>> {
+        const COM_QUIT: &[u8] = &[1];
+        loop {
+            if let Some(payload) = self.inbound.feed(&mut self.input) {
+                return Ok(Some(payload?.bytes).filter(|bytes| bytes != COM_QUIT));
+            }
+            let is_connected = tokio::select! {
+                read = self.stream.read_buf(&mut self.input) => read.is_ok_and(|len| len > 0),
+                received = server.receive() => {
+                    received?;
+                    let written = self.stream.write_all(&server.input).await;
+                    server.input.clear();
+                    written.is_ok()
+                }
+            };
+            if !is_connected {
+                return Ok(None);
+            }
+        }
+    }
 }
 
 /// Runs both programs without copying or changing anything.
 pub(super) fn try_tools(connections: &Connections, server: &Server, dump: &Dump) -> Result<()> {
-    let mut files = SecretFiles::default();
-    let mut dumper = command(
-        &dump.tools.dump,
-        connections,
-        &dump.donor,
-        &dump.tools,
-        &mut files,
-    )?;
-    let mut client = command(
-        &dump.tools.client,
-        connections,
-        server,
-        &dump.tools,
-        &mut files,
-    )?;
-    for (command, name) in [
-        (dumper.args(dump.trial_options()), &dump.tools.dump),
-        (
-            client.args(Dump::CLIENT_OPTIONS).arg("--execute=DO 1"),
-            &dump.tools.client,
-        ),
-    ] {
+    let run = |command: &mut Command, name: &String| {
         let status = command
             .stdout(Stdio::null())
             .status()
@@ -128,77 +193,102 @@ pub(super) fn try_tools(connections: &Connections, server: &Server, dump: &Dump)
             status.success(),
             "{name} has failed ({status}). Nothing was changed."
         );
+        Ok(())
+    };
+    let (dumper, mut tool) = Dumper::start(connections, dump)?;
+    dumper.end(run(tool.args(dump.trial_options()), &dump.tools.dump))?;
+    let (tools, mut files) = (&dump.tools, SecretFiles::default());
+    let mut client = command(&tools.client, connections, server, tools, &mut files)?;
+    run(
+        client
+            .args(LoadSettings::CLIENT_OPTIONS)
+            .arg("--execute=DO 1"),
+        &tools.client,
+    )
+}
+
+/// Pipes a donor's dump into a server.
+pub(super) fn load(connections: &Connections, server: &Server, dump: &Dump) -> Result<()> {
+    let mut loader = Loader::start(connections, server, &dump.tools, false)?;
+    let (mut dumper, mut tool) = Dumper::start(connections, dump)?;
+    tool.args(&dump.options).stdout(Stdio::piped());
+    let copied = copy(tool, &dump.tools.dump, |bytes| {
+        dumper.take(bytes);
+        loader.write(bytes)
+    });
+    let ((), gtids) = dumper
+        .finish(copied)
+        .map_err(|error| anyhow!("{error:#}\nCorrect that, and run this command again."))?;
+    loader.finish(Some(&position_statement(dump.tools.release, &gtids)))
+}
+
+fn copy(mut tool: Command, name: &str, mut each: impl FnMut(&[u8]) -> Result<()>) -> Result<()> {
+    let mut tool = Running(tool.spawn().context(name.to_owned())?);
+    let mut output = tool.0.stdout.take().expect("it is piped");
+    let mut buffer = vec![0; 256 << 10];
+    let mut total = 0;
+    while let len @ 1.. = output.read(&mut buffer)? {
+        each(&buffer[..len])?;
+        total += len as u64;
+        progress::update(&format!("{} loaded", units::bytes(total)));
     }
+    let status = tool.0.wait()?;
+    ensure!(status.success(), "{name} has failed ({status}).");
     Ok(())
 }
 
-pub(super) fn load(connections: &Connections, server: &Server, dump: &Dump) -> Result<()> {
-    let mut files = SecretFiles::default();
-    let mut dumper = command(
-        &dump.tools.dump,
-        connections,
-        &dump.donor,
-        &dump.tools,
-        &mut files,
-    )?;
-    dumper.args(&dump.dump_options).stdout(Stdio::piped());
-    let mut loader = Loader::start(connections, server, &dump.tools)?;
-    let mut dumper = Running(dumper.spawn().context(dump.tools.dump.clone())?);
-    let tail = copy(dumper.0.stdout.take().expect("it is piped"), &mut loader)?;
-    let status = dumper.0.wait()?;
-    ensure!(
-        status.success(),
-        "{} has failed ({status}). Correct that, and run this command again.",
-        dump.tools.dump
-    );
-    let is_whole = memchr::memmem::find(&tail, Dump::LAST_LINE.as_bytes()).is_some();
-    ensure!(
-        is_whole,
-        "The dump has ended early. Run this command again."
-    );
-    loader.finish(true)
-}
-
 impl Loader {
+    /// With `keeps_account`, this account keeps its password and its privileges.
     pub(crate) fn start(
         connections: &Connections,
         server: &Server,
         tools: &Tools,
+        keeps_account: bool,
     ) -> Result<Loader> {
         let mut files = SecretFiles::default();
         let mut client = command(&tools.client, connections, server, tools, &mut files)?;
         client
-            .args(Dump::CLIENT_OPTIONS)
+            .args(LoadSettings::CLIENT_OPTIONS)
             .stdin(Stdio::piped())
             .stdout(Stdio::null());
+        let mut session = connections.open(server, Duration::from_secs(600), &[SESSION])?;
+        let mut settings = LoadSettings::apply(&mut on(&mut session, server), keeps_account)?;
         Ok(Loader {
             client: Running(client.spawn().context(tools.client.clone())?),
             name: tools.client.clone(),
-            gtids: DeferredGtids::default(),
+            filtered: std::mem::take(&mut settings.prologue).into_bytes(),
+            settings,
+            server: server.clone(),
+            session,
             _files: files,
         })
     }
 
     pub(crate) fn write(&mut self, dump: &[u8]) -> Result<()> {
-        let bytes = self.gtids.take(dump);
-        self.send(&bytes)
+        self.settings.filter.take(dump, &mut self.filtered);
+        self.send()
     }
 
-    /// Waits until the whole dump is loaded.
-    pub(crate) fn finish(mut self, sets_gtids: bool) -> Result<()> {
-        let statement = std::mem::take(&mut self.gtids).finish();
-        if sets_gtids {
-            self.send(&statement)?;
+    /// Waits until the whole dump is loaded, and a last statement is executed.
+    pub(crate) fn finish(mut self, last: Option<&str>) -> Result<()> {
+        self.settings.filter.finish(&mut self.filtered);
+        if let Some(statement) = last {
+            writeln!(self.filtered, "{statement};")?;
         }
-        self.wait()
+        self.send()?;
+        self.wait()?;
+        Ok(self
+            .settings
+            .reset(&mut on(&mut self.session, &self.server))?)
     }
 
-    fn send(&mut self, bytes: &[u8]) -> Result<()> {
+    fn send(&mut self) -> Result<()> {
         let input = self.client.0.stdin.as_mut().expect("it is piped");
-        if let Err(error) = input.write_all(bytes) {
+        if let Err(error) = input.write_all(&self.filtered) {
             self.wait()?;
             return Err(error).context(self.name.clone());
         }
+        self.filtered.clear();
         Ok(())
     }
 
@@ -209,122 +299,11 @@ impl Loader {
     }
 }
 
-/// Returns a client program that logs in to a server.
-pub(crate) fn command(
-    program: &str,
-    connections: &Connections,
-    server: &Server,
-    tools: &Tools,
-    files: &mut SecretFiles,
-) -> Result<Command> {
-    let options = option_file(connections, server, tools.release, files)?;
-    let mut command = Command::new(program);
-    command
-        .arg(format!("--defaults-file={}", files.add(&options)?))
-        .stdin(Stdio::null());
-    // The client would also take a login from `.mylogin.cnf`.
-    command.env("MYSQL_TEST_LOGIN_FILE", "/dev/null/none");
-    Ok(command)
-}
-
-/// Returns the end of what it has copied.
-fn copy(mut from: impl Read, to: &mut Loader) -> Result<Vec<u8>> {
-    let mut buffer = vec![0; 256 << 10];
-    let mut tail = Vec::new();
-    let mut total = 0;
-    loop {
-        let len = from.read(&mut buffer)?;
-        if len == 0 {
-            return Ok(tail);
-        }
-        to.write(&buffer[..len])?;
-        tail.extend_from_slice(&buffer[len.saturating_sub(TAIL_BYTES)..len]);
-        tail.drain(..tail.len().saturating_sub(TAIL_BYTES));
-        total += len as u64;
-        progress::update(&format!("{} loaded", units::bytes(total)));
-    }
-}
-
-/// Returns the connection options, which must not show in the process list.
-fn option_file(
-    connections: &Connections,
-    server: &Server,
-    release: Release,
-    files: &mut SecretFiles,
-) -> Result<String> {
-    let settings = &connections.settings;
-    let login = connections.login();
-    let mut out = String::from("[client]\nprotocol=tcp\n");
-    let mut option = |name: &str, value: &str| {
-        let _ = writeln!(out, "{name}={}", quoted(value));
-    };
-    option("host", bare_host(&server.host));
-    option("port", &server.port.to_string());
-    option("user", &login.user);
-    option("password", &login.password);
-    for (name, pem) in [
-        ("ssl-ca", &settings.ssl_ca),
-        ("ssl-cert", &settings.ssl_cert),
-        ("ssl-key", &settings.ssl_key),
-    ] {
-        if let Some(pem) = pem {
-            option(name, &files.add(pem)?);
-        }
-    }
-    let mode = connections.definition(server)?.encryption.mode.to_string();
-    if release.flavor().is_mariadb() {
-        option("ssl", if mode == "disabled" { "0" } else { "1" });
-        option(
-            "ssl-verify-server-cert",
-            if mode.starts_with("verify") { "1" } else { "0" },
-        );
-    } else {
-        option("ssl-mode", &mode);
-        option(
-            "loose-get-server-public-key",
-            if settings.get_public_key == Some(true) {
-                "1"
-            } else {
-                "0"
-            },
-        );
-    }
-    Ok(out)
-}
-
-fn quoted(value: &str) -> String {
-    let escaped = value.replace('\\', "\\\\").replace('"', "\\\"");
-    format!("\"{}\"", escaped.replace('\n', "\\n").replace('\r', "\\r"))
-}
-
-impl Drop for Running {
+impl Drop for Loader {
     fn drop(&mut self) {
-        // It has usually ended already.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
-#[test]
-fn release_is_found_in_each_version_line() {
-    for (text, release) in [
-        (
-            "mysqldump  Ver 10.13 Distrib 5.7.20, for Linux (x86_64)",
-            [5, 7, 20],
-        ),
-        (
-            "/opt/1.2.3/mysqldump  Ver 8.4.2 for Linux on x86_64 (Source distribution)",
-            [8, 4, 2],
-        ),
-        (
-            "mariadb-dump  Ver 10.19 Distrib 10.11.6-MariaDB, for debian-linux-gnu",
-            [10, 11, 6],
-        ),
-        (
-            "mariadb-dump from 11.8.3-MariaDB, client 10.19 for debian-linux-gnu",
-            [11, 8, 3],
-        ),
-    ] {
-        assert_eq!(release_in(text), Some(Release(release)), "{text}");
+        // Only a load that has failed has anything left, and its own error is the one to report.
+        let _ = self
+            .settings
+            .reset(&mut on(&mut self.session, &self.server));
     }
 }

@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use kingbus_provision::Tools;
 use kingbus_source::Release;
 
-use super::dump::release_of;
+use super::programs::release_of;
 
 pub(crate) const MARIADB_BACKUP: &str = "mariadb-backup";
 

@@ -8,6 +8,7 @@ pub(crate) mod dump;
 pub(crate) mod login_args;
 pub(crate) mod mariadb_backup;
 pub(crate) mod prepare;
+pub(crate) mod programs;
 pub(crate) mod provision_world;
 pub(crate) mod replica_sql;
 pub(crate) mod replicas;

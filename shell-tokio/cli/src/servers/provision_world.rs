@@ -25,7 +25,7 @@ use kingbus_provision::{Cluster, Error, Login, SESSION, Task, Tools, World};
 use kingbus_source::Reply;
 
 use super::connections::{Connection, Connections, lost, now_ms};
-use super::{dump, salvage, server};
+use super::{dump, programs, salvage, server};
 use crate::client::Client;
 use crate::client::polling::Poll;
 use crate::client::remote_files::RemoteFile;
@@ -249,7 +249,7 @@ impl World for ProvisionWorld {
     }
 
     fn tools(&mut self, flavor: Flavor) -> Result<Tools, Error> {
-        dump::find_tools(flavor).map_err(io)
+        programs::find_tools(flavor).map_err(io)
     }
 
     fn perform(&mut self, server: &Server, task: &Task) -> Result<(), Error> {

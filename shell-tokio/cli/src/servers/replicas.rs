@@ -87,6 +87,12 @@ pub(crate) struct RebuildArgs {
     /// A database that may be erased although the source does not have it. Can be repeated
     #[arg(long = "erase-database", value_name = "NAME")]
     erased: Vec<String>,
+    /// Let a dump change the values of these columns. Any part of a name may be *
+    #[arg(long, value_name = "DB.TABLE.COLUMN,...", value_delimiter = ',')]
+    accept_inexact: Vec<String>,
+    /// Accept a server whose system time zone or lower_case_table_names is not the source's
+    #[arg(long)]
+    ignore_settings: bool,
     #[command(flatten)]
     limits: LimitArgs,
     #[command(flatten)]
@@ -140,6 +146,8 @@ impl RebuildArgs {
                 MethodArg::Dump => Method::Dump,
             }),
             erased: self.erased,
+            accepted_columns: self.accept_inexact,
+            ignores_settings: self.ignore_settings,
             login: world.connections.login(),
         };
         if !run(&Procedure::Rebuild(rebuild), &mut world, &replica.confirm)? {

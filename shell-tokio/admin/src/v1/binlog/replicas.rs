@@ -31,7 +31,9 @@ pub(crate) async fn forget(
 
 pub(crate) async fn settings(port: Port) -> Result<Json<ReplicaSettings>, Response> {
     let status = port.status().await?;
-    let required_port = port.node().await.map_err(node_refusal)?.required_port();
+    let node = port.node().await.map_err(node_refusal)?;
+    let required_port = node.required_port();
+    let source = node.applied_catalog().await.map_err(node_refusal)?.identity;
     let host = port.host.lock();
     let view = host.view();
     let shared = status
@@ -50,5 +52,8 @@ pub(crate) async fn settings(port: Port) -> Result<Json<ReplicaSettings>, Respon
         compression_algorithms: port.config.borrow().replicas.required_compression(),
         server_id: port.own.server_id,
         server_uuid: port.own.server_uuid.to_string(),
+        source_variables: source
+            .map(|source| (*source.variables).clone())
+            .unwrap_or_default(),
     }))
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use kingbus_base::text::printable;
+use kingbus_mysql::InexactColumn;
 use kingbus_restore::export::{Export, ExportedTable, TableExport};
 use kingbus_source::{Reply, RowReader};
 
@@ -43,7 +44,9 @@ pub(super) struct Exported {
     /// A table with a `FLOAT` column.
     pub(super) float_table: Option<String>,
     /// What it should have, and does not.
-    pub(super) problem: Option<String>,
+    pub(super) problems: Vec<String>,
+    /// Whether it has a column that a dump can change.
+    pub(super) may_be_inexact: bool,
 }
 
 impl ExportArgs {
@@ -113,11 +116,18 @@ impl ExportFile {
                 printable(&export.incomplete_databases.join(", "))
             )
         });
+        let inexact = (!export.inexact_columns.is_empty()).then(|| {
+            format!(
+                "The file changes {}.",
+                InexactColumn::list(&export.inexact_columns)
+            )
+        });
         Ok(Exported {
             message,
             rows: export.tables.iter().map(|table| table.rows).sum(),
             float_table: float_table.map(|one| printable(&one.table.to_string()).into_owned()),
-            problem,
+            problems: problem.into_iter().chain(inexact).collect(),
+            may_be_inexact: export.tables.iter().any(|table| table.may_be_inexact),
         })
     }
 }

@@ -13,8 +13,9 @@ use kingbus_archive::Backup;
 use kingbus_archive_storage::{BackupDownload, Bucket};
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::failover_state;
+use kingbus_mysql::Privilege;
 use kingbus_restore::load::{self, Load};
-use kingbus_restore::tables::{TableCheck, Tables};
+use kingbus_restore::tables::{TableCheck, Tables, missing_objects};
 use kingbus_restore::{
     Outcome, Progress, Restore, SESSION, Server, ServiceTables, Settings, Target,
 };
@@ -24,10 +25,12 @@ use kingbus_sql_client::Options;
 use super::server_args::ChannelArgs;
 use super::{target, writes};
 use crate::archive::block_on;
-use crate::client::Client;
 use crate::client::node_args::NodeArgs;
+use crate::client::remote_files::RemoteFile;
+use crate::client::{Client, note};
 use crate::servers::connections::{Connection, Connections};
-use crate::servers::dump::{Loader, find_tools};
+use crate::servers::dump::Loader;
+use crate::servers::programs::find_tools;
 use crate::status::fetch_status;
 use crate::terminal::progress;
 use crate::terminal::warning::{Warning, warn};
@@ -86,8 +89,15 @@ impl<'a> Job<'a> {
         node: &NodeArgs,
     ) -> Result<Job<'a>> {
         let admin = (node, access.client.address());
+        let mut target = target::target(&access.client, &point, &executed)?;
+        if !channel.ignore_settings {
+            target.source_variables = access
+                .client
+                .get(&endpoints::REPLICA_SETTINGS)?
+                .source_variables;
+        }
         Ok(Job {
-            target: target::target(&access.client, &point, &executed)?,
+            target,
             settings: Settings {
                 account: channel.account(admin, &point, access.local_address()?)?,
                 workers: Settings::safe_workers(channel.workers, &point.executed.minus(&executed)),
@@ -120,11 +130,11 @@ impl<'a> Job<'a> {
             },
             release,
         ) = (self.access, release_of(backup));
-        self.access.session(|server| {
+        let events = self.access.session(|server| {
             let load = Load::begin(server, &self.target, release)?;
-            let mut loader = Loader::start(connections, address, &find_tools(release.flavor())?)?;
+            let mut loader = Loader::start(connections, address, &find_tools(release.flavor())?, true)?;
             let loaded = download(bucket, backup, |block| loader.write(block))
-                .and_then(|()| loader.finish(false))
+                .and_then(|()| loader.finish(None))
                 .and_then(|()| Ok(load.finish(&backup.gtids)?));
             loaded.map_err(|error| {
                 anyhow!(
@@ -133,6 +143,7 @@ impl<'a> Job<'a> {
                 )
             })
         })?;
+        note_disabled_events(events);
         self.settings.is_position_confirmed = true;
         Ok(())
     }
@@ -214,6 +225,30 @@ impl<'a> Job<'a> {
         Ok(tables.check(&expected))
     }
 
+    /// Names the triggers, routines, views and events that the operator's own backup has left out, as far as the
+    /// binlog shows them. A backup of kingbus has them all.
+    pub(super) fn missing_objects(&self) -> Result<Option<String>> {
+        if self.backup.is_some() {
+            return Ok(None);
+        }
+        let client = &self.access.client;
+        // Later transactions can drop them, so the search has no gap up to the target.
+        let start = RemoteFile::own(client)?
+            .first()
+            .map(|file| file.before.clone());
+        let created =
+            writes::created_objects(client, &start.unwrap_or_default(), &self.point.executed)?;
+        if created.iter().next().is_none() {
+            return Ok(None);
+        }
+        self.access.session(|mut server| {
+            if !server.observation().has(Privilege::References) {
+                return Ok(None);
+            }
+            Ok(missing_objects(&mut server, &created)?)
+        })
+    }
+
     pub(crate) fn plan(&self) -> String {
         let line = |label: &str, place: &Option<Place>| match place {
             Some(place) => format!("{label}{}, committed {}\n", place.gtid, place.committed),
@@ -264,6 +299,15 @@ pub(crate) fn download(
         }
         Ok(())
     })
+}
+
+fn note_disabled_events(count: usize) {
+    if count > 0 {
+        note(&format!(
+            "Disabled {count} scheduled event(s), as on a replica. If this server becomes the source, run \
+             ALTER EVENT ... ENABLE for them."
+        ));
+    }
 }
 
 fn release_of(backup: &Backup) -> Release {

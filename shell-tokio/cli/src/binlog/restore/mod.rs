@@ -241,11 +241,13 @@ impl RestoreArgs {
         let mut problems = Vec::from_iter(problem.map(|problem| {
             format!("The server does not have the source's tables, so its backup was incomplete. {problem}")
         }));
-        let mut rounded = job
+        problems.extend(job.missing_objects()?.map(|names| {
+            format!("The server's backup has left out these objects: {names}. Create them as on the source.")
+        }));
+        let mut changed = job
             .backup
             .as_ref()
-            .and_then(|backup| backup.rounded_column.as_deref())
-            .map(|column| format!("such as in {}", printable(column)));
+            .and_then(|backup| backup.changed_values());
         if let Some(file) = export {
             let exported = file.write(job.access).map_err(|error| {
                 anyhow::anyhow!(
@@ -255,25 +257,23 @@ impl RestoreArgs {
             })?;
             text = format!("{text}\n{}", exported.message);
             fields["exported_rows"] = exported.rows.into();
-            problems.extend(exported.problem);
+            problems.extend(exported.problems);
             if let Some(table) = exported
                 .float_table
                 .as_ref()
                 .filter(|_| job.backup.is_none())
             {
                 text += &format!(
-                    "\nIf the server was loaded from a dump, the FLOAT values in {table} have only six \
+                    "\nIf the server was loaded from your own dump, the FLOAT values in {table} have only six \
                      digits."
                 );
             }
-            rounded = rounded
-                .and(exported.float_table)
-                .map(|table| format!("possibly also in {table}"));
+            changed = changed.filter(|_| exported.may_be_inexact);
         }
-        problems.extend(rounded.map(|place| {
+        problems.extend(changed.map(|values| {
             format!(
-                "The dump has rounded FLOAT values to six digits, {place}. Only a physical \
-                 backup keeps them."
+                "The dump has changed {}. Only a physical backup is exact.",
+                printable(&values)
             )
         }));
         done(&text, fields)?;

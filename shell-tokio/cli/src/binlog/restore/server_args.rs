@@ -70,6 +70,9 @@ pub(crate) struct ChannelArgs {
     /// configuration, or a prompt]
     #[arg(long, value_name = "FILE")]
     replication_password_file: Option<PathBuf>,
+    /// Accept a server whose system time zone or lower_case_table_names is not the source's
+    #[arg(long)]
+    pub(super) ignore_settings: bool,
 }
 
 impl ChannelArgs {

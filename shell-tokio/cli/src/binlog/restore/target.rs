@@ -74,7 +74,7 @@ pub(super) fn target(client: &Client, point: &RestorePoint, executed: &GtidSet) 
         available,
         server_ids,
         release: last_file.map(|file| release_of(client, file)).transpose()?,
-        service_tables: Default::default(),
+        ..Target::default()
     })
 }
 

@@ -14,8 +14,8 @@ use kingbus_platform::os::timestamp;
 use serde_json::json;
 
 use super::job::download;
-use crate::servers::dump::Running;
 use crate::servers::mariadb_backup::{MARIADB_BACKUP, mariadb_backup_for};
+use crate::servers::programs::Running;
 use crate::terminal::confirm::ConfirmArgs;
 use crate::terminal::output::done;
 

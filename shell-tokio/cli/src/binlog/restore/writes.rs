@@ -8,6 +8,7 @@ use kingbus_cdc::{ServiceWrites, Write, Writes};
 use kingbus_restore::ServiceTables;
 use kingbus_restore::position::can_leak_into_dump;
 use kingbus_restore::tables::{Preview, Tables};
+use kingbus_schema::CreatedObjects;
 
 use super::target::files_after;
 use crate::client::Client;
@@ -71,6 +72,17 @@ pub(super) fn check_tables(
     let mut preview = Preview::new(tables);
     visit(client, executed, target, &mut preview)?;
     Ok(preview.finish()?)
+}
+
+/// Returns the triggers, routines, views and events that these transactions create and do not drop.
+pub(super) fn created_objects(
+    client: &Client,
+    start: &GtidSet,
+    target: &GtidSet,
+) -> Result<CreatedObjects> {
+    let mut objects = CreatedObjects::default();
+    visit(client, start, target, &mut objects)?;
+    Ok(objects)
 }
 
 /// Returns the first DDL between a dump's GTIDs and those at its end.
@@ -166,6 +178,14 @@ impl Visitor for Preview {
             Write::Rows(table) => self.rows(table),
             Write::Ddl(statement) => self.ddl(statement),
             Write::Statement(_) => {}
+        }
+    }
+}
+
+impl Visitor for CreatedObjects {
+    fn take(&mut self, _: Gtid, write: Write<'_>) {
+        if let Write::Ddl(statement) = write {
+            CreatedObjects::take(self, statement);
         }
     }
 }

@@ -3,18 +3,19 @@
 //! The file only creates tables and inserts into them. Unlike a dump, it keeps every `FLOAT`, and it can give
 //! a table another name.
 
-use std::fmt::{self, Write as _};
-use std::str::FromStr;
+mod names;
 
-use kingbus_api::schema::KnownTable;
-use kingbus_base::invalid::InvalidValue;
+use std::fmt::Write as _;
+
 use kingbus_base::reader::Reader;
 use kingbus_base::sql::identifier;
 use kingbus_cdc::snapshot::read_row;
+use kingbus_mysql::InexactColumn;
 use kingbus_rows::sql;
-use kingbus_schema::{Name, fold_case};
+use kingbus_schema::Name;
 use kingbus_source::Release;
 
+pub use self::names::ExportedTable;
 use crate::error::RestoreError;
 use crate::server::Server;
 
@@ -29,19 +30,20 @@ const SQL_MODE: &str =
 /// An `INSERT` takes no more rows once it is this long.
 const INSERT_BYTES: usize = 512 << 10;
 
-const NAME_CHARS_MAX: usize = 64;
+/// A longer value is assembled in a variable, because its literal can exceed `max_allowed_packet`.
+const VALUE_BYTES_MAX: usize = 256 << 10;
+
+/// By the version that has it, each variable with which a source can reject a table that it once had. Only a
+/// change needs a privilege, so they are left alone unless a table needs it.
+const KEYLESS_VARIABLES: [(u32, &str); 2] = [
+    (80013, "sql_require_primary_key"),
+    (80030, "sql_generate_invisible_primary_key"),
+];
+const FOREIGN_KEY_VARIABLE: (u32, &str) = (80400, "restrict_fk_on_non_standard_key");
 
 /// The databases that have objects other than tables and triggers.
 const OTHER_OBJECTS: &str = "SELECT TABLE_SCHEMA FROM information_schema.views UNION SELECT ROUTINE_SCHEMA \
     FROM information_schema.routines UNION SELECT EVENT_SCHEMA FROM information_schema.events";
-
-/// A table to export, as `DB.TABLE` or `DB.TABLE=NEW_NAME`, or all tables of a database, as `DB.*`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ExportedTable {
-    /// The table's name is empty for all tables.
-    pub name: Name,
-    pub new_name: Option<String>,
-}
 
 /// The parts of the file, in order.
 pub struct Export {
@@ -50,6 +52,7 @@ pub struct Export {
     pub end: String,
     /// The databases that are wanted whole, and whose views, routines or events the file does not have.
     pub incomplete_databases: Vec<String>,
+    pub inexact_columns: Vec<InexactColumn>,
 }
 
 /// Turns the result of `select` into `INSERT` statements.
@@ -57,6 +60,8 @@ pub struct TableExport {
     pub table: ExportedTable,
     /// Whether it has a column that a dump can round.
     pub has_floats: bool,
+    /// Whether it has a column that any dump can change.
+    pub may_be_inexact: bool,
     pub select: String,
     pub rows: u64,
     insert: String,
@@ -76,6 +81,14 @@ enum Literal {
 impl Export {
     /// Reads the definitions, and sets up the session for the rows.
     pub fn plan(server: &mut Server<'_>, tables: &[ExportedTable]) -> Result<Export, RestoreError> {
+        let (sequences, expanded) = split_sequences(server, tables)?;
+        let seen = server.seen.clone();
+        let is_wanted = |database: &str, table: &str| {
+            expanded
+                .iter()
+                .any(|one| one.name.0 == database && one.name.1 == table)
+        };
+        let inexact_columns = server.session().inexact_columns(&seen, false, is_wanted)?;
         server.execute(READING)?;
         let release = server.seen.release();
         let read_only = if release.flavor().is_mariadb() && release < Release([11, 1, 0]) {
@@ -86,12 +99,14 @@ impl Export {
         let mut export = Export {
             start: format!(
                 "-- Tables exported by kingbus restore. This file creates them, and fails if one exists.\n\
-                 SET NAMES utf8mb4;\nSET time_zone = '+00:00', foreign_key_checks = 0, @kingbus_exists = 0;\n\
+                 SET NAMES utf8mb4;\nSET time_zone = '+00:00', foreign_key_checks = 0, autocommit = 1;\n\
+                 SET @kingbus_exists = 0;\n\
                  {SQL_MODE}"
             ),
             tables: Vec::new(),
             end: String::new(),
             incomplete_databases: Vec::new(),
+            inexact_columns,
         };
         let mut definitions = String::new();
         let whole = Vec::from_iter(
@@ -106,7 +121,10 @@ impl Export {
                 .incomplete_databases
                 .retain(|name| whole.contains(&name));
         }
-        for table in &expand(server, tables)? {
+        for sequence in &sequences {
+            definitions += &sequence_definition(server, sequence)?;
+        }
+        for table in &expanded {
             let columns = columns(server, &table.name)?;
             let (database, new_name) = (&table.name.0, table.target());
             let _ = writeln!(
@@ -138,7 +156,9 @@ impl Export {
 impl TableExport {
     fn new(table: &ExportedTable, columns: Vec<[String; 3]>) -> TableExport {
         let (mut names, mut selected, mut literals) = (Vec::new(), Vec::new(), Vec::new());
-        let has_floats = columns.iter().any(|[_, kind, _]| kind == "float");
+        let has = |kinds: &[&str]| columns.iter().any(|[_, kind, _]| kinds.contains(&&**kind));
+        let (has_floats, may_be_inexact) =
+            (has(&["float"]), has(&["float", "json", "enum", "set"]));
         for [name, kind, charset] in columns {
             let name = identifier(&name);
             let (suffix, literal) = match &*kind {
@@ -161,6 +181,7 @@ impl TableExport {
         TableExport {
             table: table.clone(),
             has_floats,
+            may_be_inexact,
             select: format!(
                 "SELECT {} FROM {}",
                 selected.join(", "),
@@ -182,6 +203,25 @@ impl TableExport {
         let mut cells = Vec::new();
         read_row(&mut Reader::new(row), self.columns.len(), &mut cells)
             .ok_or(RestoreError::MalformedRow)?;
+        let is_large = |bytes: &&[u8]| bytes.len() > VALUE_BYTES_MAX;
+        let mut has_variables = false;
+        for (at, cell) in cells.iter().enumerate() {
+            if let Some(bytes) = cell.value().filter(is_large) {
+                self.end_statement(out);
+                has_variables = true;
+                let _ = writeln!(out, "SET @kingbus_{at} = x'';");
+                for part in bytes.chunks(VALUE_BYTES_MAX) {
+                    let part = hex::encode(part);
+                    let _ = writeln!(out, "SET @kingbus_{at} = CONCAT(@kingbus_{at}, x'{part}');");
+                }
+                // CONCAT returns NULL for a value that is too long.
+                let _ = writeln!(
+                    out,
+                    "SET sql_mode = IF(@kingbus_{at} IS NULL, 'Raise max_allowed_packet to {}', @@sql_mode);",
+                    bytes.len()
+                );
+            }
+        }
         let start = out.len();
         *out += if self.open_bytes == 0 {
             &self.insert
@@ -191,6 +231,9 @@ impl TableExport {
         for (at, (cell, literal)) in cells.iter().zip(&self.columns).enumerate() {
             out.push(if at == 0 { '(' } else { ',' });
             match cell.value() {
+                Some(bytes) if is_large(&bytes) => {
+                    let _ = write!(out, "CONVERT(@kingbus_{at} USING {})", literal.charset());
+                }
                 Some(bytes) => literal.put(bytes, out),
                 None => *out += "NULL",
             }
@@ -198,7 +241,7 @@ impl TableExport {
         out.push(')');
         self.rows += 1;
         self.open_bytes += out.len() - start;
-        if self.open_bytes >= INSERT_BYTES {
+        if self.open_bytes >= INSERT_BYTES || has_variables {
             self.end_statement(out);
         }
         Ok(())
@@ -212,6 +255,13 @@ impl TableExport {
 }
 
 impl Literal {
+    fn charset(&self) -> &str {
+        match self {
+            Literal::Number | Literal::Text => "utf8mb4",
+            Literal::Encoded(charset) => charset,
+        }
+    }
+
     fn put(&self, bytes: &[u8], out: &mut String) {
         let is_unicode = |charset: &str| {
             charset.starts_with("utf8")
@@ -228,6 +278,78 @@ impl Literal {
             }
         }
     }
+}
+
+/// Returns MariaDB's sequences, which a table's default can use, and the tables.
+fn split_sequences(
+    server: &mut Server<'_>,
+    wanted: &[ExportedTable],
+) -> Result<(Vec<ExportedTable>, Vec<ExportedTable>), RestoreError> {
+    let query = "SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.tables WHERE TABLE_TYPE = 'SEQUENCE'";
+    let sequences = if server.seen.is_mariadb() {
+        server.rows(query)?
+    } else {
+        Vec::new()
+    };
+    let is_sequence =
+        |one: &ExportedTable| sequences.contains(&vec![one.name.0.clone(), one.name.1.clone()]);
+    Ok(expand(server, wanted)?.into_iter().partition(is_sequence))
+}
+
+fn sequence_definition(
+    server: &mut Server<'_>,
+    sequence: &ExportedTable,
+) -> Result<String, RestoreError> {
+    let (database, name) = &sequence.name;
+    let (old, new) = (
+        qualified(database, name),
+        qualified(database, sequence.target()),
+    );
+    let create = shown(server, &format!("SHOW CREATE SEQUENCE {old}"))?;
+    let options = create.rsplit_once('`').map_or("", |(_, options)| options);
+    let state = server.rows(&format!(
+        "SELECT next_not_cached_value, cycle_count FROM {old}"
+    ))?;
+    let Ok([next, cycles]) = <[String; 2]>::try_from(state.concat()) else {
+        return Err(RestoreError::MalformedRow);
+    };
+    Ok(format!(
+        "{}CREATE SEQUENCE {new}{options};\nDO SETVAL({new}, {next}, 0, {cycles});\n",
+        create_database(server, database)?
+    ))
+}
+
+fn create_database(server: &mut Server<'_>, database: &str) -> Result<String, RestoreError> {
+    let query = format!(
+        "SHOW CREATE DATABASE IF NOT EXISTS {}",
+        identifier(database)
+    );
+    Ok(shown(server, &query)? + ";\n")
+}
+
+/// Returns the definition in the result of a `SHOW CREATE`.
+fn shown(server: &mut Server<'_>, query: &str) -> Result<String, RestoreError> {
+    let row = server.rows(query)?.concat();
+    Ok(row.into_iter().nth(1).unwrap_or_default())
+}
+
+/// Returns the statements that make any source accept a table with this body.
+fn relaxations(body: &str) -> String {
+    let mut variables = Vec::new();
+    if !body.contains("\n  PRIMARY KEY ") {
+        variables.extend(KEYLESS_VARIABLES);
+    }
+    variables.extend(
+        body.contains(" FOREIGN KEY ")
+            .then_some(FOREIGN_KEY_VARIABLE),
+    );
+    let relax = |(version, name)| {
+        format!(
+            "SET @kingbus_sql = IF(FALSE /*!{version} OR @@{name} */, 'SET {name} = OFF', 'DO 0');\n\
+             PREPARE kingbus FROM @kingbus_sql; EXECUTE kingbus;\n"
+        )
+    };
+    variables.into_iter().map(relax).collect()
 }
 
 /// Replaces each database with those of its tables that are not named on their own.
@@ -287,15 +409,11 @@ fn columns(server: &mut Server<'_>, name: &Name) -> Result<Vec<[String; 3]>, Res
 
 fn definition(server: &mut Server<'_>, table: &ExportedTable) -> Result<String, RestoreError> {
     let (database, name) = &table.name;
-    let mut shown = |query: String| {
-        let row = server.rows(&query)?.concat();
-        Ok::<_, RestoreError>(row.into_iter().nth(1).unwrap_or_default())
-    };
-    let create_database = shown(format!(
-        "SHOW CREATE DATABASE IF NOT EXISTS {}",
-        identifier(database)
-    ))?;
-    let create = shown(format!("SHOW CREATE TABLE {}", qualified(database, name)))?;
+    let create_database = create_database(server, database)?;
+    let create = shown(
+        server,
+        &format!("SHOW CREATE TABLE {}", qualified(database, name)),
+    )?;
     let body = create
         .strip_prefix("CREATE TABLE ")
         .and_then(|rest| rest.split_once(" (\n"));
@@ -306,7 +424,8 @@ fn definition(server: &mut Server<'_>, table: &ExportedTable) -> Result<String, 
     };
     let target = qualified(database, table.target());
     Ok(format!(
-        "{create_database};\nCREATE TABLE {target} (\n{body};\n"
+        "{create_database}{}CREATE TABLE {target} (\n{body};\n",
+        relaxations(&body)
     ))
 }
 
@@ -350,133 +469,4 @@ fn triggers(server: &mut Server<'_>, (database, table): &Name) -> Result<String,
 
 fn qualified(database: &str, table: &str) -> String {
     format!("{}.{}", identifier(database), identifier(table))
-}
-
-impl ExportedTable {
-    /// Parses a list that is separated by commas. Names may be in backticks.
-    pub fn parse_list(text: &str) -> Result<Vec<ExportedTable>, InvalidValue> {
-        let mut tables = Vec::<ExportedTable>::new();
-        for item in split_unquoted(text, ',').filter(|item| !item.trim().is_empty()) {
-            let table: ExportedTable = item.parse()?;
-            if tables
-                .iter()
-                .any(|one| one.name.0 == table.name.0 && one.target() == table.target())
-            {
-                return Err(InvalidValue::new(format!("{table} would be created twice")));
-            }
-            tables.push(table);
-        }
-        if tables.is_empty() {
-            return Err(InvalidValue::new("name at least one table"));
-        }
-        Ok(tables)
-    }
-
-    /// Whether the schema history has it among these tables.
-    pub fn is_among(&self, known: &[KnownTable]) -> bool {
-        let (database, table) = &self.name;
-        known.iter().any(|one| {
-            fold_case(&one.database) == fold_case(database)
-                && (self.is_database() || fold_case(&one.table) == fold_case(table))
-        })
-    }
-
-    fn is_database(&self) -> bool {
-        self.name.1.is_empty()
-    }
-
-    fn target(&self) -> &str {
-        self.new_name.as_ref().unwrap_or(&self.name.1)
-    }
-}
-
-impl FromStr for ExportedTable {
-    type Err = InvalidValue;
-
-    fn from_str(text: &str) -> Result<ExportedTable, InvalidValue> {
-        if let Some(database) = text
-            .trim()
-            .strip_suffix(".*")
-            .filter(|name| split_unquoted(name, '.').count() == 1)
-            .and_then(unquoted)
-        {
-            return Ok(ExportedTable {
-                name: (database, String::new()),
-                new_name: None,
-            });
-        }
-        let names = |text| Vec::from_iter(split_unquoted(text, '.').map(unquoted));
-        let parts = Vec::from_iter(split_unquoted(text, '=').map(names));
-        let (name, new_name) = match &Vec::from_iter(parts.iter().map(Vec::as_slice))[..] {
-            [[Some(database), Some(table)]] => ((database.clone(), table.clone()), None),
-            [[Some(database), Some(table)], [Some(new)]] => (
-                (database.clone(), table.clone()),
-                Some(new.clone()).filter(|new| new != table),
-            ),
-            _ => {
-                let text = text.trim();
-                return Err(InvalidValue::new(format!(
-                    "'{text}' is not DB.TABLE, DB.TABLE=NEW_NAME or DB.*"
-                )));
-            }
-        };
-        Ok(ExportedTable { name, new_name })
-    }
-}
-
-fn split_unquoted(text: &str, separator: char) -> impl Iterator<Item = &str> {
-    let mut is_quoted = false;
-    text.split(move |c| {
-        is_quoted ^= c == '`';
-        c == separator && !is_quoted
-    })
-}
-
-/// Returns `None` for a pattern, and for what cannot be a name.
-fn unquoted(text: &str) -> Option<String> {
-    let text = text.trim();
-    let name = match text.strip_prefix('`') {
-        Some(quoted) => quoted.strip_suffix('`')?.replace("``", "`"),
-        None if text.contains(['*', '`']) => return None,
-        None => text.to_owned(),
-    };
-    (1..=NAME_CHARS_MAX)
-        .contains(&name.chars().count())
-        .then_some(name)
-}
-
-impl fmt::Display for ExportedTable {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let table = if self.is_database() {
-            "*"
-        } else {
-            self.target()
-        };
-        write!(f, "{}.{table}", self.name.0)
-    }
-}
-
-#[test]
-fn list_of_tables_has_exact_names() {
-    let parsed = |text| {
-        let tables = ExportedTable::parse_list(text).ok()?;
-        Some(Vec::from_iter(tables.iter().map(ToString::to_string)).join("|"))
-    };
-    for (text, expected) in [
-        ("shop.orders", Some("shop.orders")),
-        (
-            " my-shop.a = old , `s.1`.`a,``b`,",
-            Some("my-shop.old|s.1.a,`b"),
-        ),
-        ("orders", None),
-        ("shop.*", Some("shop.*")),
-        ("shop.a*", None),
-        ("shop.a.*", None),
-        ("shop.a=", None),
-        ("shop.a=shop.b", None),
-        ("shop.a,shop.b=a", None),
-        ("", None),
-    ] {
-        assert_eq!(parsed(text).as_deref(), expected, "{text}");
-    }
 }
