@@ -56,14 +56,16 @@ pub fn check_consumer(
         .clone()
         .for_source(folds_case)
         .gained_over(&parse(first));
-    match added.iter().map(ToString::to_string).find(is_missing) {
-        Some(tables) => Err(Refusal::rejected(format!(
-            "The snapshot of consumer {consumer} did not cover all of {tables}, and is not repeated. Add \
-             those tables with `kingbus consumers snapshot {consumer} --tables`, or leave out --snapshot to \
-             get only their changes."
-        ))),
-        None => Ok(()),
+    let missing = Vec::from_iter(added.iter().map(ToString::to_string).filter(is_missing));
+    if missing.is_empty() {
+        return Ok(());
     }
+    Err(Refusal::rejected(format!(
+        "The snapshot of consumer {consumer} did not cover all of {:.2000}, and is not repeated. Add those \
+         tables with `kingbus consumers snapshot {consumer} --tables`, or leave out --snapshot to get only \
+         their changes.",
+        missing.join(",")
+    )))
 }
 
 /// Returns the patterns that are still covered after a stream of `tables` without a snapshot.

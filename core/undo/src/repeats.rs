@@ -1,15 +1,15 @@
-//! Recognizes that the changes of a table without a key have been undone before. With a key, a second undo
-//! would stop at a conflict.
+//! Recognizes that changes of a table without a key have been undone before. With a key, a second undo would
+//! stop at a conflict.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
 use kingbus_base::fingerprint::Fingerprint;
 use kingbus_rows::image::Cell;
 use kingbus_rows::table_map::Table;
 use kingbus_schema::Name;
 
-/// The last changes of each table are kept, because an undo starts with them.
-const CHANGES_MAX: usize = 1_000;
+/// Beyond this many changes of a table, those with the lowest fingerprints are kept. They are an even sample.
+const CHANGES_MAX: usize = 100_000;
 
 #[derive(Debug, Default)]
 pub(crate) struct Repeats {
@@ -18,11 +18,8 @@ pub(crate) struct Repeats {
 
 #[derive(Debug, Default)]
 struct Changes {
-    /// The selected ones, in order.
-    selected: VecDeque<u64>,
-    /// How many of each have not been reversed.
-    pending: BTreeMap<u64, u32>,
-    /// The transaction that reversed the last of them.
+    selected: BTreeSet<u64>,
+    /// The first transaction that reversed one of them.
     reversed_by: Option<String>,
 }
 
@@ -37,13 +34,9 @@ impl Repeats {
             return;
         }
         let changes = self.tables.entry(name(table)).or_default();
-        let change = fingerprint(before, after);
-        changes.selected.push_back(change);
-        *changes.pending.entry(change).or_default() += 1;
-        changes.reversed_by = None;
+        changes.selected.insert(fingerprint(before, after));
         if changes.selected.len() > CHANGES_MAX {
-            let oldest = changes.selected.pop_front().expect("there are many");
-            changes.remove(oldest);
+            changes.selected.pop_last();
         }
     }
 
@@ -56,32 +49,18 @@ impl Repeats {
     ) {
         if table.key.is_empty()
             && let Some(changes) = self.tables.get_mut(&name(table))
-            && changes.remove(fingerprint(after, before))
-            && changes.pending.is_empty()
+            && changes.reversed_by.is_none()
+            && changes.selected.contains(&fingerprint(after, before))
         {
             changes.reversed_by = Some(transaction());
         }
     }
 
-    /// Returns each table whose changes have all been reversed, and the last transaction that did that.
+    /// Returns each table in which a change has been reversed, and the transaction that did that.
     pub(crate) fn reversed(&self) -> impl Iterator<Item = (&Name, &str)> {
         self.tables
             .iter()
             .filter_map(|(name, changes)| Some((name, changes.reversed_by.as_deref()?)))
-    }
-}
-
-impl Changes {
-    /// Returns whether it was pending.
-    fn remove(&mut self, change: u64) -> bool {
-        let Some(count) = self.pending.get_mut(&change) else {
-            return false;
-        };
-        *count -= 1;
-        if *count == 0 {
-            self.pending.remove(&change);
-        }
-        true
     }
 }
 

@@ -63,7 +63,8 @@ fn rebuild_erases_nothing_unsaved_and_ends_with_the_sources_rows() {
         let mut erased = Vec::new();
         for attempt in 0..ATTEMPTS_MAX {
             let rebuild = Procedure::Rebuild(Rebuild {
-accepted_columns: Vec::new(), ignores_settings: false,
+                accepted_columns: Vec::new(),
+                ignores_settings: false,
                 attach: attachment(as_candidate),
                 donor: None,
                 method,

@@ -4,8 +4,8 @@ use kingbus_api::dump::user_until;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_binlog::scn::Scn;
 use kingbus_mysql::StoreAccount;
-use kingbus_restore::error::RestoreError;
 use kingbus_provision::dump::position_statement;
+use kingbus_restore::error::RestoreError;
 use kingbus_restore::load::{self, Load};
 use kingbus_restore::{Restore, SESSION, Server, Settings, Target};
 use kingbus_sim::models::server::Version;
@@ -125,7 +125,10 @@ impl Request {
         if origin != Origin::Archive {
             let release = Release::of(world.fleet.servers[TARGET].options.version.text());
             let position = position_statement(release, &self.backup);
-            let loaded = world.load(&self.dump(), (origin == Origin::Loaded).then_some(&*position));
+            let loaded = world.load(
+                &self.dump(),
+                (origin == Origin::Loaded).then_some(&*position),
+            );
             loaded.expect("there are no faults");
         }
         // A physical copy of MySQL 5.7 has only the GTIDs of the binlog files that were closed.

@@ -72,8 +72,8 @@ impl FormerStreams {
         match self.0.iter().rfind(|former| former.port == Some(port)) {
             Some(former) if former.name != *name => Err(Refusal::rejected(format!(
                 "Port {port} belonged to the stream '{}', whose replicas would apply the transactions of \
-                 '{name}'. Choose another port. If they are stopped, run `kingbus streams {verb} {name} \
-                 --listen-port {port} --allow-old-replicas`.",
+                 '{name}'. Choose another port. If they are stopped, add --allow-old-replicas to \
+                 `kingbus streams {verb}`.",
                 former.name
             ))),
             Some(_) | None => Ok(()),
@@ -84,8 +84,8 @@ impl FormerStreams {
 pub fn name_refusal(name: &str) -> Refusal {
     Refusal::rejected(format!(
         "A stream named '{name}' was deleted, and its replicas would apply the new stream's transactions. \
-         Choose another name. If they are stopped, or the source is the same, run `kingbus streams add \
-         {name} --allow-old-replicas`."
+         Choose another name. If they are stopped, or the source is the same, add --allow-old-replicas to \
+         `kingbus streams add`."
     ))
 }
 

@@ -115,8 +115,8 @@ fn heading(obstacle: Obstacle) -> &'static str {
         }
         Obstacle::ChangedTables => "Table definitions changed after these transactions",
         Obstacle::Repeats => {
-            "Later transactions have already reversed these changes. The table has no key, so they would be \
-             reversed twice"
+            "Later transactions have already reversed some of these changes. The table has no key, so they \
+             would be reversed twice"
         }
         // Only the SQL finds these.
         Obstacle::Differences | Obstacle::OtherServer | Obstacle::ReadOnly => obstacle.name(),

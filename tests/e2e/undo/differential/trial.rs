@@ -80,8 +80,8 @@ impl Trial {
             self.require(!triggers.is_empty(), "no trigger can fire");
             self.ignore_or_drop_triggers("triggers");
             "refused for triggers"
-        } else if is_advised("repeats") && output.is_from_script {
-            // A script cannot tell the duplicates of deleted rows from restored ones.
+        } else if is_advised("repeats") {
+            // An undo cannot tell equal rows, or a write that reverses a change, from an earlier undo.
             self.undo.ignored.push("repeats");
             "refused for equal rows without a key"
         } else if output.text.contains("Difference")
