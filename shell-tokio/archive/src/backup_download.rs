@@ -18,7 +18,7 @@ impl<'a> BackupDownload<'a> {
     pub fn new(bucket: &Bucket, backup: &'a Backup) -> Result<BackupDownload<'a>, ArchiveError> {
         bucket.check_key_of(&backup.name, backup.key.as_ref())?;
         Ok(BackupDownload {
-            bucket: bucket.clone(),
+            bucket: bucket.retrying()?,
             backup,
             pieces: &backup.pieces,
             current: None,

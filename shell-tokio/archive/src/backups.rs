@@ -29,10 +29,11 @@ struct Piece {
 impl BackupUpload {
     /// Announces a backup, which keeps the binlog after its GTIDs from expiring.
     pub async fn start(bucket: &Bucket, mut backup: Backup) -> Result<BackupUpload, ArchiveError> {
+        let bucket = bucket.retrying()?;
         backup.key = bucket.settings().keys.first().map(|key| key.fingerprint());
         bucket.put_backup(&backup, ObjectKind::Started).await?;
         Ok(BackupUpload {
-            bucket: bucket.clone(),
+            bucket,
             started: backup,
             pieces: Vec::new(),
             current: None,

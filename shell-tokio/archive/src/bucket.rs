@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use kingbus_archive::{Manifest, Object, ObjectName, Objects};
+use kingbus_archive::{Manifest, Object, ObjectKind, ObjectName, Objects};
 use kingbus_host::ArchiveId;
 use kingbus_platform::config;
 use object_store::path::Path;
@@ -16,6 +16,7 @@ use super::ArchiveError;
 use super::credentials::Variables;
 use super::location::{self, RequestKind};
 use super::read_failures::ReadFailures;
+use super::retries::RetryingStore;
 use crate::ObjectFault;
 
 /// Storage errors are truncated, because they can be whole web pages.
@@ -32,6 +33,8 @@ pub struct Bucket {
     variables: Arc<Variables>,
     lacks_conditional_put: Arc<AtomicBool>,
     pub(crate) failures: Arc<ReadFailures>,
+    /// Whether its requests wait out an outage.
+    pub(crate) is_retrying: bool,
 }
 
 impl Bucket {
@@ -54,12 +57,27 @@ impl Bucket {
             variables: Arc::new(variables),
             lacks_conditional_put: Arc::default(),
             failures,
+            is_retrying: false,
         })
     }
 
     /// Opens the same archive with connections of its own and the current credentials.
     pub fn reopen(&self) -> Result<Bucket, ArchiveError> {
         Bucket::with_failures(&self.settings, self.failures.clone())
+    }
+
+    /// Returns the same archive for a long transfer.
+    pub(crate) fn retrying(&self) -> Result<Bucket, ArchiveError> {
+        let open = |kind| RetryingStore::open(&self.settings, kind);
+        let Some((store, puts)) = open(RequestKind::Others)?.zip(open(RequestKind::Puts)?) else {
+            return Ok(self.clone());
+        };
+        Ok(Bucket {
+            store,
+            puts,
+            is_retrying: true,
+            ..self.clone()
+        })
     }
 
     /// Whether `archive.credentials_file` has changed since the archive was opened.
@@ -229,12 +247,36 @@ impl Bucket {
 
     /// Deletes an object, if it exists.
     pub async fn delete(&self, object: &ObjectName) -> Result<(), ArchiveError> {
+        if object.kind == ObjectKind::Started {
+            self.delete_unfinished_files(&object.file).await?;
+        }
         match self.store.delete(&self.path(object)).await {
             Ok(()) | Err(Error::NotFound { .. }) => Ok(()),
             Err(error) => {
                 Err(self.failed(format_args!("delete {object}"), ObjectFault::from(&error)))
             }
         }
+    }
+
+    /// In a directory, a backup that was killed leaves a file such as `NAME.00000000.piece#1`, which no
+    /// listing shows.
+    async fn delete_unfinished_files(&self, backup: &str) -> Result<(), ArchiveError> {
+        let Some(directory) = location::check_mounted(&self.settings)? else {
+            return Ok(());
+        };
+        let prefix = format!("{backup}.");
+        let deleted = kingbus_platform::os::blocking(move || {
+            crate::foreign_names::delete_unfinished(&directory, &prefix)
+        });
+        let fault = match deleted.await {
+            Some(Ok(())) => return Ok(()),
+            Some(Err(error)) => error.into(),
+            None => ObjectFault::Interrupted,
+        };
+        Err(self.failed(
+            format_args!("delete the unfinished files of {backup}"),
+            fault,
+        ))
     }
 }
 
@@ -245,7 +287,7 @@ pub(crate) fn is_cold(error: &Error) -> bool {
     text.contains("InvalidObjectState") || text.contains("BlobArchived")
 }
 
-fn is_not_implemented(error: &Error) -> bool {
+pub(crate) fn is_not_implemented(error: &Error) -> bool {
     let text = root_cause(error);
     let causes = std::iter::successors(Some(error as &dyn std::error::Error), |error| {
         error.source()
@@ -264,7 +306,7 @@ fn is_not_implemented(error: &Error) -> bool {
         || text.contains("501 Not Implemented")
 }
 
-fn root_cause(error: &Error) -> String {
+pub(crate) fn root_cause(error: &Error) -> String {
     let causes = std::iter::successors(Some(error as &dyn std::error::Error), |error| {
         error.source()
     });
@@ -297,8 +339,6 @@ mod tests {
     use std::io::{BufRead, BufReader, Write};
     use std::net::TcpListener;
     use std::sync::mpsc::{Receiver, channel};
-
-    use kingbus_archive::ObjectKind;
 
     use super::*;
     use crate::{Download, Manifests};

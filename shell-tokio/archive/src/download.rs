@@ -22,6 +22,7 @@ use super::blocks::{self, BLOCK_BYTES_MAX, Table};
 use super::bucket::is_cold;
 use super::{ArchiveError, Bucket};
 use crate::ObjectFault;
+use crate::retries::OUTAGE_MAX;
 
 /// Maximum number of concurrent downloads. Each uses about 8 MiB of memory on its way to a client.
 const READERS_MAX: usize = 32;
@@ -29,6 +30,9 @@ const READERS_MAX: usize = 32;
 /// Maximum number of consecutive requests that return no data, and the delay between them.
 const TRIES_MAX: u32 = 3;
 const PAUSE: Duration = Duration::from_millis(200);
+
+/// A response that hangs takes a minute to fail.
+const RETRYING_TRIES_MAX: u32 = (OUTAGE_MAX.as_secs() / 60) as u32;
 
 /// Read size for a directory archive.
 const DIRECTORY_BYTES: u64 = 1 << 20;
@@ -265,7 +269,12 @@ impl ObjectReader {
     /// without a complete block.
     async fn receive(&mut self) -> Result<bool, ArchiveError> {
         let mut last_error = None;
-        for tries in 0..=TRIES_MAX {
+        let tries_max = if self.bucket.is_retrying {
+            RETRYING_TRIES_MAX
+        } else {
+            TRIES_MAX
+        };
+        for tries in 0..=tries_max {
             if self.size.is_some_and(|size| self.received >= size)
                 || self.packed.len() > BLOCK_BYTES_MAX
             {
@@ -282,12 +291,18 @@ impl ObjectReader {
             }
             self.body = stream::empty().boxed();
             self.is_cold = last_error.as_ref().is_some_and(is_cold);
-            if tries == TRIES_MAX || self.is_cold {
+            if tries == tries_max || self.is_cold {
                 break;
             } else if tries > 0 {
                 sleep(PAUSE).await;
             }
-            last_error = self.request().await.err().or(last_error);
+            if let Err(error) = self.request().await {
+                self.is_cold = is_cold(&error);
+                last_error = Some(error);
+                if self.bucket.is_retrying {
+                    break;
+                }
+            }
         }
         if let Some(Error::NotFound { .. }) = last_error {
             self.bucket.failures.missing();

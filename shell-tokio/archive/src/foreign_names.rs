@@ -94,6 +94,21 @@ pub(crate) fn valid_files(directory: &Directory) -> std::io::Result<Vec<Path>> {
         .collect())
 }
 
+/// Deletes the files with this prefix that an upload has not renamed yet.
+pub(crate) fn delete_unfinished(directory: &std::path::Path, prefix: &str) -> std::io::Result<()> {
+    for entry in directory.read_dir()? {
+        let entry = entry?;
+        let name = entry.file_name();
+        if name
+            .to_str()
+            .is_some_and(|name| name.starts_with(prefix) && name.contains('#'))
+        {
+            std::fs::remove_file(entry.path())?;
+        }
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use std::ffi::OsStr;

@@ -19,6 +19,7 @@ mod location;
 mod manifests;
 mod read_failures;
 mod repair_copies;
+mod retries;
 mod settings;
 mod upload;
 

@@ -10,6 +10,7 @@ use object_store::aws::AmazonS3Builder;
 use object_store::azure::MicrosoftAzureBuilder;
 use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::local::LocalFileSystem;
+use object_store::multipart::MultipartStore;
 use object_store::path::Path;
 use object_store::{
     Certificate, ClientOptions, HeaderMap, ObjectStore, ObjectStoreScheme, RetryConfig,
@@ -39,14 +40,44 @@ pub(crate) enum RequestKind {
     Others,
 }
 
+/// A bucket of any provider.
+pub(crate) trait Remote: ObjectStore + MultipartStore {}
+
+impl<T: ObjectStore + MultipartStore> Remote for T {}
+
+/// A client, and the prefix of the archive's objects.
+type Opened<T> = (Arc<T>, Path);
+
 pub(crate) fn open(
     settings: &Archive,
     variables: &Variables,
     requests: RequestKind,
-) -> Result<(Arc<dyn ObjectStore>, Path), ArchiveError> {
+) -> Result<Opened<dyn ObjectStore>, ArchiveError> {
     #[cfg(feature = "simulated")]
     if let Some(store) = kingbus_platform::os::OBJECT_STORE.with_borrow(Clone::clone) {
         return Ok((store, Path::default()));
+    }
+    if let Some((remote, prefix)) = open_remote(settings, variables, requests)? {
+        return Ok((remote, prefix));
+    }
+    let url = archive_url::parse(&settings.url)?;
+    let store = LocalFileSystem::new_with_prefix(directory(&url, settings)?);
+    let store = store.map_err(|error| ArchiveError::Open {
+        url: settings.url.to_string(),
+        why: InvalidValue::new(reason(&error)),
+    })?;
+    Ok((Arc::new(store.with_fsync(true)), Path::default()))
+}
+
+/// Returns `None` for a directory.
+pub(crate) fn open_remote(
+    settings: &Archive,
+    variables: &Variables,
+    requests: RequestKind,
+) -> Result<Option<Opened<dyn Remote>>, ArchiveError> {
+    #[cfg(feature = "simulated")]
+    if kingbus_platform::os::OBJECT_STORE.with_borrow(Option::is_some) {
+        return Ok(None);
     }
     let url = archive_url::parse(&settings.url)?;
     let failed = |why| ArchiveError::Open {
@@ -54,9 +85,7 @@ pub(crate) fn open(
         why,
     };
     let Some(provider) = provider(&url) else {
-        let store = LocalFileSystem::new_with_prefix(directory(&url, settings)?);
-        let store = store.map_err(|error| failed(InvalidValue::new(reason(&error))))?;
-        return Ok((Arc::new(store.with_fsync(true)), Path::default()));
+        return Ok(None);
     };
     let options = options(&url, Options::new(provider, variables), settings).map_err(failed)?;
     let client = client_options(&options, settings, requests).map_err(failed)?;
@@ -72,7 +101,7 @@ pub(crate) fn open(
         ),
         false => Err(error),
     });
-    built.map_err(|error| match reason(&error) {
+    built.map(Some).map_err(|error| match reason(&error) {
         why if why.contains("CA certificates") => failed(InvalidValue::new(format!(
             "{why}. Install the ca-certificates package, or set archive.ca_file"
         ))),
@@ -146,7 +175,7 @@ fn build(
     provider: Provider,
     options: &Options,
     client: ClientOptions,
-) -> object_store::Result<(Arc<dyn ObjectStore>, Path)> {
+) -> object_store::Result<Opened<dyn Remote>> {
     let retry = RetryConfig {
         max_retries: RETRIES_MAX,
         retry_timeout: RETRIES_TIMEOUT,
@@ -165,7 +194,7 @@ fn build(
             Arc::new(builder.build()?)
         }};
     }
-    let store: Arc<dyn ObjectStore> = match provider {
+    let store: Arc<dyn Remote> = match provider {
         Provider::Aws => built!(AmazonS3Builder),
         Provider::Google => built!(GoogleCloudStorageBuilder),
         Provider::Azure => built!(MicrosoftAzureBuilder),

@@ -36,7 +36,7 @@ use crate::servers::programs::{SecretFiles, command};
 use crate::servers::provision_world::ProvisionWorld;
 use crate::servers::server_at;
 use crate::status::fetch_status;
-use crate::terminal::interrupt::say_on_interrupt;
+use crate::terminal::interrupt::{stop_on_signal, unless_stopped};
 use crate::terminal::output::done;
 use crate::terminal::warning::{Warning, warn};
 
@@ -117,7 +117,7 @@ impl CreateArgs {
             bucket,
             upload: None,
         };
-        say_on_interrupt(
+        stop_on_signal(
             "Interrupted, so there is no backup. The leader deletes its data after a day.",
         );
         let backup = self
@@ -296,7 +296,7 @@ impl Attempt {
     }
 
     fn run(&mut self, tool: Command, draft: Backup, each: impl FnMut(&[u8])) -> Result<Backup> {
-        self.runtime.block_on(async {
+        self.runtime.block_on(unless_stopped(async {
             let upload = self
                 .upload
                 .insert(BackupUpload::start(&self.bucket, draft).await?);
@@ -305,7 +305,7 @@ impl Attempt {
                 taken_s: first_s + 1,
                 ..upload.end().await?
             })
-        })
+        }))
     }
 
     fn gtids_in(&mut self, file: &Path, earliest: &GtidSet) -> Result<GtidSet> {
@@ -318,7 +318,8 @@ impl Attempt {
     /// Writes the manifest, and checks that the node can use the backup.
     fn commit(&mut self, backup: Backup) -> Result<Backup> {
         let upload = self.upload.as_ref().expect("the tool has run");
-        self.runtime.block_on(upload.commit(&backup))?;
+        self.runtime
+            .block_on(unless_stopped(async { Ok(upload.commit(&backup).await?) }))?;
         let status = match refreshed_status(&self.client) {
             Ok(status) => status,
             Err(error) => {

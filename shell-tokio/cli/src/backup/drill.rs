@@ -9,7 +9,7 @@ use kingbus_admin_api::backups::DrillStatus;
 use kingbus_admin_api::cdc::WantedTables;
 use kingbus_admin_api::endpoints;
 use kingbus_archive::{Backup, Drill, DrillOutcome, DrillVerdict, FORMAT, Method};
-use kingbus_archive_storage::Bucket;
+use kingbus_archive_storage::{ArchiveError, Bucket};
 use kingbus_compare::{Comparison, Report};
 use kingbus_platform::os;
 use kingbus_provision::Login;
@@ -103,7 +103,18 @@ impl DrillArgs {
             "Interrupted, and not recorded. Discard the server: it may still be replicating.",
         );
         let began = Instant::now();
-        let restored = self.restore(&mut job, &bucket, backup);
+        let restored = match self.restore(&mut job, &bucket, backup) {
+            Err(error)
+                if error
+                    .downcast_ref()
+                    .is_some_and(|cause| !ArchiveError::is_lost(cause)) =>
+            {
+                return Err(
+                    error.context("The drill is not recorded, because the storage has failed")
+                );
+            }
+            other => other,
+        };
         let restore_s = restored.is_ok().then(|| began.elapsed().as_secs());
         let (outcome, summary) = match restored.map(|()| compare_rows(&job, &source, &comparison)) {
             Ok(Ok(report)) => {

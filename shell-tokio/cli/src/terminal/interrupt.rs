@@ -1,13 +1,20 @@
 //! Tells the user what continues when a command is interrupted.
 
 use std::sync::Once;
+use std::time::Duration;
 
+use anyhow::{Result, bail};
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::Notify;
 
 use super::output::note;
 
 /// The exit code of a process that SIGINT has ended.
 const INTERRUPTED: i32 = 130;
+
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(10);
+
+static STOP: Notify = Notify::const_new();
 
 /// Makes Ctrl-C print `text` before it ends the process. Only the first call counts.
 pub(crate) fn say_on_interrupt(text: impl Into<String>) {
@@ -23,4 +30,34 @@ pub(crate) fn say_on_interrupt(text: impl Into<String>) {
             }
         });
     });
+}
+
+/// Makes SIGINT and SIGTERM end [`unless_stopped`], so that the command can clean up. They end the process after a
+/// short time in any case, and then print `text`.
+pub(crate) fn stop_on_signal(text: &'static str) {
+    std::thread::spawn(move || {
+        let signalled = async {
+            let mut interrupt = signal(SignalKind::interrupt()).ok()?;
+            let mut terminate = signal(SignalKind::terminate()).ok()?;
+            tokio::select! {
+                received = interrupt.recv() => received,
+                received = terminate.recv() => received,
+            }
+        };
+        if crate::runtime::new().is_ok_and(|runtime| runtime.block_on(signalled).is_some()) {
+            STOP.notify_one();
+            std::thread::sleep(CLEANUP_TIMEOUT);
+            note(&format!("\n{text}"));
+            std::process::exit(INTERRUPTED);
+        }
+    });
+}
+
+/// Runs `work` unless a signal stops it. See [`stop_on_signal`].
+pub(crate) async fn unless_stopped<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
+    tokio::select! {
+        biased;
+        () = STOP.notified() => bail!("Interrupted."),
+        result = work => result,
+    }
 }

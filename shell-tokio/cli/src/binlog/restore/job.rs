@@ -137,9 +137,9 @@ impl<'a> Job<'a> {
                 .and_then(|()| loader.finish(None))
                 .and_then(|()| Ok(load.finish(&backup.gtids)?));
             loaded.map_err(|error| {
-                anyhow!(
-                    "{error:#}\nThe load is incomplete. Start again with an empty server. A corrupt \
-                     backup is not chosen again, and --backup selects another."
+                error.context(
+                    "The load is incomplete. Start again with an empty server. A corrupt backup is not chosen \
+                     again, and --backup selects another",
                 )
             })
         })?;
