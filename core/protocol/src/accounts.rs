@@ -27,9 +27,12 @@ pub struct Privileges {
     pub admin: bool,
     /// Pass statements through to the query server: SELECT.
     pub query: bool,
+    /// Clone a backup, with all its rows and password hashes: CLONE_ADMIN.
+    pub clone: bool,
 }
 
-/// Cluster version 2 stores three booleans. Version 4 adds `query` as the second bit of the last one.
+/// Cluster version 2 stores three booleans. Version 4 adds `query` as the second bit of the last one, and
+/// version 7 `clone` as the third.
 #[derive(Serialize, Deserialize)]
 struct StoredPrivileges(bool, bool, u8);
 
@@ -38,7 +41,7 @@ impl From<Privileges> for StoredPrivileges {
         StoredPrivileges(
             all.replicate,
             all.monitor,
-            u8::from(all.admin) | u8::from(all.query) << 1,
+            u8::from(all.admin) | u8::from(all.query) << 1 | u8::from(all.clone) << 2,
         )
     }
 }
@@ -50,6 +53,7 @@ impl From<StoredPrivileges> for Privileges {
             monitor,
             admin: bits & 1 != 0,
             query: bits & 2 != 0,
+            clone: bits & 4 != 0,
         }
     }
 }
@@ -61,6 +65,7 @@ impl Privileges {
         monitor: true,
         admin: false,
         query: false,
+        clone: false,
     };
     /// The privileges of the administrator in the configuration file.
     pub const OF_ADMIN: Privileges = Privileges {
@@ -68,12 +73,13 @@ impl Privileges {
         ..Privileges::ALL
     };
 
-    /// All privileges.
+    /// What `GRANT ALL` gives. `clone` has to be named.
     pub const ALL: Privileges = Privileges {
         replicate: true,
         monitor: true,
         admin: true,
         query: true,
+        clone: false,
     };
 
     /// Parses the names that the admin API uses.
@@ -84,10 +90,11 @@ impl Privileges {
                 "replicate" => all.replicate = true,
                 "monitor" => all.monitor = true,
                 "query" => all.query = true,
+                "clone" => all.clone = true,
                 "admin" => all.admin = true,
                 other => {
                     return Err(InvalidValue::new(format!(
-                        "unknown privilege `{other}`; expected replicate, monitor, query or admin"
+                        "unknown privilege `{other}`; expected replicate, monitor, query, clone or admin"
                     )));
                 }
             }
@@ -100,6 +107,7 @@ impl Privileges {
             (self.replicate, "replicate"),
             (self.monitor, "monitor"),
             (self.query, "query"),
+            (self.clone, "clone"),
             (self.admin, "admin"),
         ];
         let held = all.into_iter().filter(|(is_held, _)| *is_held);
@@ -117,6 +125,7 @@ impl Privileges {
             (&mut self.monitor, of.monitor),
             (&mut self.admin, of.admin),
             (&mut self.query, of.query),
+            (&mut self.clone, of.clone),
         ] {
             *right = if is_meant { to } else { *right };
         }
@@ -239,6 +248,17 @@ pub enum AccountOperation {
 }
 
 impl AccountOperation {
+    /// Whether it gives the privilege that cluster version 7 has added.
+    pub fn grants_clone(&self) -> bool {
+        match self {
+            AccountOperation::Create { account, .. } => account.rights.clone,
+            AccountOperation::Grant(rights) => rights.clone,
+            AccountOperation::Alter { .. }
+            | AccountOperation::Revoke(_)
+            | AccountOperation::Drop { .. } => false,
+        }
+    }
+
     /// Returns the statement name for MySQL's error message.
     pub fn statement(&self) -> &'static str {
         match self {
@@ -310,6 +330,9 @@ fn changed(all: &mut BTreeMap<String, Account>, change: &AccountChange) -> bool 
             account.requires = requires.unwrap_or(account.requires);
         }
         (AccountOperation::Grant(rights), Some(account)) => account.rights.change(*rights, true),
+        (AccountOperation::Revoke(Privileges::ALL), Some(account)) => {
+            account.rights = Privileges::default()
+        }
         (AccountOperation::Revoke(rights), Some(account)) => account.rights.change(*rights, false),
     }
     true

@@ -1,19 +1,25 @@
 //! Decides whether and how a server is backed up, and whether the result belongs to the stream.
 
 use kingbus_binlog::gtid::GtidSet;
+use kingbus_clone::RecordedClone;
 use kingbus_log::state::failover_state::Server;
-use kingbus_mysql::{Observation, on};
+use kingbus_mysql::{Observation, on, require};
+use kingbus_source::Release;
 
-use crate::dump::{self, Dump};
+use crate::clone::describe_donor;
+use crate::dump::{self, Dump, complete_position};
 use crate::error::{Error, Problem};
 use crate::history::{History, gtids};
 use crate::inspection::refuse_node;
-use crate::marker;
 use crate::waits::POLL_MS;
 use crate::world::World;
+use crate::{marker, settings};
 
 /// The cluster has this long to receive what the server has.
 const STORED_MS_MAX: u64 = 20_000;
+
+const ENCRYPTED_TABLE: &str = "SELECT 1 FROM information_schema.tables \
+    WHERE CREATE_OPTIONS LIKE '%ENCRYPTION=_Y_%' LIMIT 1";
 
 /// A server that can be backed up.
 pub struct Subject {
@@ -74,6 +80,48 @@ impl Subject {
 
     pub fn version(&self) -> &str {
         &self.seen.version
+    }
+
+    /// Explains why a clone would fail or be incomplete. By default, it must also be of a release whose clones
+    /// every later patch release accepts.
+    pub fn clone_obstacle(
+        &self,
+        world: &mut dyn World,
+        is_default: bool,
+        is_archive_encrypted: bool,
+    ) -> Result<Option<String>, Error> {
+        let Subject { server, seen, .. } = self;
+        let patch_min = if is_default { 37 } else { 27 };
+        let obstacle = if seen.is_mariadb() || seen.release() < Release([8, 0, patch_min]) {
+            format!("the server is not MySQL 8.0.{patch_min} or later")
+        } else if settings::lacks_clone_plugin(seen) {
+            format!(
+                "the server has no clone plugin. To add it, run {}",
+                settings::INSTALL_CLONE
+            )
+        } else if require(server, seen, &["BACKUP_ADMIN", "SELECT"]).is_err() {
+            "the account needs BACKUP_ADMIN and SELECT for a clone".to_owned()
+        } else if let Some(table) = dump::other_engine_table(world, server)? {
+            format!("a clone would leave {table} empty")
+        } else if !is_archive_encrypted && on(world, server).value(ENCRYPTED_TABLE)?.is_some() {
+            "a clone has the keys of the encrypted tables, and the archive has no key".to_owned()
+        } else {
+            return Ok(None);
+        };
+        Ok(Some(obstacle))
+    }
+
+    /// Describes a clone that has just ended. Also returns a table that it has left empty.
+    pub fn end_clone(
+        &self,
+        world: &mut dyn World,
+    ) -> Result<(RecordedClone, Option<String>), Error> {
+        let recorded = describe_donor(world, &self.server)?;
+        check_gtids(
+            world,
+            &complete_position(recorded.latest_gtids.clone(), &self.gtids)?,
+        )?;
+        Ok((recorded, dump::other_engine_table(world, &self.server)?))
     }
 
     /// Without `allows_lock`, it refuses to block the writes of a writable server.

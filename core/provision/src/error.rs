@@ -258,6 +258,13 @@ pub enum Problem {
     PartialRevoke(String),
     #[error("cannot be backed up: {0}.")]
     CannotBackUp(String),
+    #[error("cannot clone this backup: {0}. Correct that, or use another server.")]
+    CannotCloneBackup(String),
+    #[error(
+        "now has the copy's accounts, and refuses this one. To continue, run this command again with a --user \
+         and a password that are in the copy."
+    )]
+    AccountReplaced,
     #[error("cannot be dumped: {0}.")]
     CannotBeDumped(String),
     #[error(

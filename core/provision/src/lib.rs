@@ -12,6 +12,7 @@
 mod attach;
 pub mod backup;
 mod channel;
+mod clone;
 mod cluster;
 mod detach;
 pub mod dump;
@@ -30,6 +31,7 @@ mod world;
 
 pub use self::attach::Attach;
 pub use self::channel::{Ca, ChannelSettings};
+pub use self::clone::BackupDonor;
 pub use self::cluster::Cluster;
 pub use self::detach::Detach;
 pub use self::dump::{Dump, Tools};

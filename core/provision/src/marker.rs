@@ -6,7 +6,7 @@
 
 use kingbus_base::sql::string_without_escapes as quoted;
 use kingbus_log::state::failover_state::Server;
-use kingbus_mysql::on;
+use kingbus_mysql::{Observation, on};
 
 use crate::error::Error;
 use crate::inspection::Inspection;
@@ -43,15 +43,23 @@ pub(crate) fn is_copied(world: &mut dyn World, target: &Inspection) -> Result<bo
     if let Some(is_loaded) = of_dump(world, &target.server)? {
         return Ok(is_loaded);
     }
-    let Some(previous) = previous_clone(target) else {
+    is_cloned(world, &target.server, &target.seen)
+}
+
+pub(crate) fn is_cloned(
+    world: &mut dyn World,
+    server: &Server,
+    seen: &Observation,
+) -> Result<bool, Error> {
+    let Some(previous) = previous_clone(seen) else {
         return Ok(false);
     };
-    let last = last_clone(world, &target.server)?;
+    let last = last_clone(world, server)?;
     Ok(last.is_completed() && last.id != previous)
 }
 
 pub(crate) fn is_present(world: &mut dyn World, target: &Inspection) -> Result<bool, Error> {
-    Ok(previous_clone(target).is_some() || of_dump(world, &target.server)?.is_some())
+    Ok(previous_clone(&target.seen).is_some() || of_dump(world, &target.server)?.is_some())
 }
 
 /// Returns whether a dump has been loaded completely, or `None` if there is no marker.
@@ -93,14 +101,44 @@ pub(crate) fn end_dump() -> [String; 2] {
     ]
 }
 
-/// Returns the statement that allows a donor, and sets the mark.
-pub(crate) fn start_clone(target: &Inspection, donor: &Server, previous: &str) -> String {
-    let donors = format!("{donor},{CLONE_MARK}{previous}:1");
-    settings::set(&target.seen, DONORS, &quoted(&donors))
+/// Returns the statement that allows a donor, and sets the mark after any further `marks`.
+pub(crate) fn start_clone(
+    seen: &Observation,
+    donor: &Server,
+    marks: &str,
+    previous: &str,
+) -> String {
+    let donors = format!("{donor}{marks},{CLONE_MARK}{previous}:1");
+    settings::set(seen, DONORS, &quoted(&donors))
 }
 
-fn previous_clone(target: &Inspection) -> Option<&str> {
-    let (_, rest) = target.seen.variable(DONORS).split_once(CLONE_MARK)?;
+pub(crate) fn is_clone_persisted(world: &mut dyn World, server: &Server) -> Result<bool, Error> {
+    let query = format!(
+        "SELECT VARIABLE_VALUE FROM performance_schema.persisted_variables WHERE VARIABLE_NAME = '{DONORS}'"
+    );
+    Ok(on(world, server)
+        .value(&query)?
+        .is_some_and(|donors| donors.contains(CLONE_MARK)))
+}
+
+pub(crate) fn end_clone() -> [String; 2] {
+    [
+        format!("RESET PERSIST IF EXISTS {DONORS}"),
+        format!("SET GLOBAL {DONORS} = DEFAULT"),
+    ]
+}
+
+/// Returns the mark which says that kingbus has persisted a variable.
+pub(crate) fn clone_mark(variable: &str) -> String {
+    format!(",kingbus-set-{variable}:1")
+}
+
+pub(crate) fn has_clone_mark(seen: &Observation, variable: &str) -> bool {
+    seen.variable(DONORS).contains(&clone_mark(variable))
+}
+
+fn previous_clone(seen: &Observation) -> Option<&str> {
+    let (_, rest) = seen.variable(DONORS).split_once(CLONE_MARK)?;
     rest.strip_suffix(":1")
 }
 
@@ -111,12 +149,8 @@ pub(crate) fn remove(
     plan: &mut Plan,
 ) -> Result<(), Error> {
     let (server, title) = (&target.server, "Mark the rebuild as finished");
-    if previous_clone(target).is_some() {
-        let statements = [
-            format!("RESET PERSIST IF EXISTS {DONORS}"),
-            format!("SET GLOBAL {DONORS} = DEFAULT"),
-        ];
-        plan.sql(server, title, statements);
+    if previous_clone(&target.seen).is_some() {
+        plan.sql(server, title, end_clone());
     }
     if of_dump(world, server)?.is_some() {
         let statements = vec![UNLOGGED.to_owned(), format!("DROP DATABASE {DATABASE}")];

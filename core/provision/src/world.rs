@@ -28,6 +28,9 @@ pub trait World: Io {
         progress: &str,
     ) -> Result<Reply, Error>;
 
+    /// Whether a server rejects the account. Any other failure proves nothing.
+    fn is_denied(&mut self, server: &Server) -> bool;
+
     fn cluster(&mut self) -> Result<Cluster, Error>;
 
     /// Returns the transactions that the nodes have purged, and can serve from the archive.

@@ -95,6 +95,8 @@ pub(super) enum Command<'a> {
     Reset,
     /// COM_QUERY: the statement.
     Query(&'a [u8]),
+    /// COM_CLONE.
+    Clone,
     /// COM_REGISTER_SLAVE.
     Register(Registration),
     /// COM_BINLOG_DUMP or COM_BINLOG_DUMP_GTID.
@@ -169,6 +171,7 @@ pub(super) fn parse(payload: &[u8], query_attributes: bool) -> Result<Command<'_
             };
             text.map(Command::Query).ok_or(malformed(false))
         }
+        kingbus_clone::COM_CLONE => Ok(Command::Clone),
         number::REGISTER_SLAVE => registration(&mut reader)
             .map(Command::Register)
             .ok_or(malformed(false)),

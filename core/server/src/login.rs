@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use kingbus_api::dump::split_until;
 use kingbus_binlog::scn::Scn;
+use kingbus_clone::Ticket;
 use kingbus_protocol::accounts::{self, Privileges, Requires};
 use kingbus_protocol::auth::{self, Password, Plugin, ServerKey, Verifier, crypt};
 
@@ -21,6 +22,17 @@ pub struct Account {
     stream_verifier: Option<Verifier>,
     operator: Option<(String, Verifier)>,
     stored: Arc<StoredAccounts>,
+    tickets: Option<TicketKey>,
+}
+
+/// The key from which the passwords of [`Ticket`]s are derived.
+#[derive(Clone)]
+struct TicketKey([u8; 32]);
+
+impl std::fmt::Debug for TicketKey {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("(secret)")
+    }
 }
 
 impl Account {
@@ -32,6 +44,7 @@ impl Account {
             stream_verifier: None,
             operator: None,
             stored: Arc::default(),
+            tickets: None,
         }
     }
 
@@ -47,6 +60,14 @@ impl Account {
     pub fn and_operator(self, user: impl Into<String>, password: &Password) -> Account {
         Account {
             operator: Some((user.into(), Verifier::new(password))),
+            ..self
+        }
+    }
+
+    /// Adds the logins for a clone of one backup.
+    pub fn and_tickets(self, key: [u8; 32]) -> Account {
+        Account {
+            tickets: Some(TicketKey(key)),
             ..self
         }
     }
@@ -86,6 +107,13 @@ impl Account {
         !matches!(self.find(self.split_until(name).0), Principal::Nobody)
     }
 
+    /// Returns the ticket that a user name stands for, unless an account has that name.
+    pub(super) fn ticket(&self, name: &[u8]) -> Option<Ticket> {
+        let ticket = Ticket::of_user(name).filter(|_| self.tickets.is_some())?;
+        let is_configured = self.configured().iter().any(|user| user.as_bytes() == name);
+        (!is_configured && self.stored.named(name).is_none()).then_some(ticket)
+    }
+
     /// Looks up a user. Accounts in the configuration take precedence.
     fn find(&self, name: &[u8]) -> Principal {
         match &self.operator {
@@ -99,6 +127,11 @@ impl Account {
             {
                 let verifiers = [&self.verifier].into_iter().chain(&self.stream_verifier);
                 Principal::Configured(verifiers.cloned().collect(), Privileges::OF_REPLICA)
+            }
+            // It has no privileges. Only COM_CLONE looks at what it is for.
+            _ if let Some((ticket, key)) = self.ticket(name).zip(self.tickets.as_ref()) => {
+                let password = Password::new(ticket.password(&key.0).as_bytes());
+                Principal::Configured(vec![Verifier::new(&password)], Privileges::default())
             }
             _ => self
                 .stored

@@ -187,6 +187,7 @@ impl Client {
                     self.session.step(Input::NodeReply { told, unix_time });
                 }
                 Output::Acknowledged(at) => self.acknowledged.push((at.file, at.position)),
+                Output::Clone(_) => self.closed = Some("a clone".to_owned()),
                 Output::Close(reason) => self.closed = Some(reason),
             }
         }

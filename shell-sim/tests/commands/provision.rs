@@ -65,6 +65,7 @@ fn rebuild_erases_nothing_unsaved_and_ends_with_the_sources_rows() {
             let rebuild = Procedure::Rebuild(Rebuild {
                 accepted_columns: Vec::new(),
                 ignores_settings: false,
+                backup: None,
                 attach: attachment(as_candidate),
                 donor: None,
                 method,

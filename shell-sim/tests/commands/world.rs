@@ -280,6 +280,10 @@ impl World for ModelWorld {
         Ok(reply?)
     }
 
+    fn is_denied(&mut self, _: &Address) -> bool {
+        false
+    }
+
     fn cluster(&mut self) -> Result<Cluster, Error> {
         self.request(false, |fleet| Ok(fleet.status()))
     }

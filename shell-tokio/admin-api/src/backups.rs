@@ -1,5 +1,7 @@
 //! Describes the archive's backups and drills.
 
+use std::collections::BTreeMap;
+
 use kingbus_archive::{Contents, Drill, ListedBackup, LogState, Recovery};
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_platform::os::timestamp;
@@ -23,7 +25,7 @@ pub struct RecoveryWindow {
 pub struct BackupStatus {
     /// Its name.
     pub name: String,
-    /// `dump`, `mariadb-backup` or `external`.
+    /// `clone`, `dump`, `mariadb-backup` or `external`.
     pub method: String,
     /// When it was taken, in UTC.
     pub taken: String,
@@ -31,7 +33,7 @@ pub struct BackupStatus {
     pub bytes: u64,
     /// Its size in the storage.
     pub stored_bytes: u64,
-    /// The transactions in it.
+    /// The transactions in it. A clone can also have a few later ones.
     pub gtids: GtidSet,
     /// Why it cannot be rolled forward to the end of the binlog. None: it is usable.
     pub problem: Option<String>,
@@ -42,6 +44,24 @@ pub struct BackupStatus {
     pub inexact: Option<String>,
     /// Its last drill.
     pub drill: Option<DrillStatus>,
+}
+
+/// What a server needs to clone one backup from the nodes.
+#[derive(Deserialize, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct CloneLogin {
+    /// The backup's name.
+    pub backup: String,
+    /// The version of the server that it was taken from.
+    pub server_version: String,
+    /// The plugins that the server needs, each with its library. That is empty for a built-in one.
+    pub plugins: BTreeMap<String, String>,
+    /// The values that its variables must have.
+    pub settings: BTreeMap<String, String>,
+    /// The user for `CLONE INSTANCE FROM`. It can start a clone of this backup for an hour, and do nothing else.
+    pub user: String,
+    /// That user's password.
+    pub password: String,
 }
 
 /// The outcome of `kingbus backups drill`.

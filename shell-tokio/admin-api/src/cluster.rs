@@ -150,7 +150,7 @@ impl From<Change> for MemberChange {
 pub struct User {
     /// User name.
     pub name: String,
-    /// Privileges: any of `replicate`, `monitor`, `query` and `admin`.
+    /// Privileges: any of `replicate`, `monitor`, `query`, `clone` and `admin`.
     pub rights: Vec<String>,
     /// TLS requirement: `ssl`, `x509`, or none.
     #[serde(default)]
@@ -173,7 +173,7 @@ pub struct NewUser {
     /// Authentication plugin. The default is `caching_sha2_password`, or `mysql_native_password` for MariaDB.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub plugin: Option<String>,
-    /// Privileges: any of `replicate`, `monitor`, `query` and `admin`; defaults to the first two.
+    /// Privileges: any of `replicate`, `monitor`, `query`, `clone` and `admin`; defaults to the first two.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rights: Option<Vec<String>>,
     /// TLS requirement for the account's connections: `ssl` or `x509`.

@@ -16,6 +16,7 @@ use kingbus_api::timeline::TimelineEvent;
 use kingbus_platform::config::new_source::NewSource;
 
 use crate::Done;
+use crate::backups::CloneLogin;
 use crate::binlog::{
     ArchiveStatus, ArchivedFile, Binlog, NewPurge, NewRetention, Place, Replica, RestorePoint,
     Wanted, WantedPoint,
@@ -117,6 +118,7 @@ pub const ARCHIVE: Endpoint<(), (), (), ArchiveStatus> = at("GET /v1/archive");
 pub const ACKNOWLEDGE_GAP: Endpoint<(), (), (), Done> = at("POST /v1/archive/acknowledge-gap");
 pub const ARCHIVED_FILES: Endpoint<(), (), (), Vec<ArchivedFile>> = at("GET /v1/archive/files");
 pub const ARCHIVED_FILE: Endpoint<Id, (), (), Raw> = at("GET /v1/archive/files/{name}");
+pub const CLONE_LOGIN: Endpoint<Id, (), (), CloneLogin> = at("POST /v1/backups/{name}/login");
 pub const TRANSACTION: Endpoint<(), Wanted, (), Place> = at("GET /v1/transaction");
 pub const RESTORE_POINT: Endpoint<(), WantedPoint, (), RestorePoint> = at("GET /v1/restore-point");
 pub const REPLICAS: Endpoint<(), (), (), Vec<Replica>> = at("GET /v1/replicas");

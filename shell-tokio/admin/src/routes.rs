@@ -12,7 +12,7 @@ use kingbus_admin_api::request::Endpoint;
 use super::compat::databus;
 use super::server::auth;
 use super::server::signature::{JsonDocument, Matches, Signature};
-use super::v1::binlog::{binlogs, files, replicas, restore_point, retention};
+use super::v1::binlog::{binlogs, clone_login, files, replicas, restore_point, retention};
 use super::v1::cdc::{self, undo};
 use super::v1::cluster::{doctor, events, members, operations, status, streams, users};
 use super::v1::settings;
@@ -329,6 +329,11 @@ fn v1_routes() -> Vec<Route> {
             endpoints::TRANSACTION,
             binlogs::transaction,
             "Locates a transaction by `?at=POSITION`, `?gtid=GTID`, `?scn=SCN` or `?time=TIME`",
+        ),
+        declared(
+            endpoints::CLONE_LOGIN,
+            clone_login::clone_login,
+            "Returns a login with which a server can clone this backup, or `latest`, from the nodes",
         ),
         declared(
             endpoints::RESTORE_POINT,

@@ -25,10 +25,12 @@ mod upload;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use kingbus_api::refusal::Refusal;
+use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::search::{FoundTransaction, SearchKey};
 use kingbus_api::status::Status;
-use kingbus_archive::{Backlog, Contents, Inventory, LogState, Lookup, RetainedStart};
+use kingbus_archive::{
+    Backlog, Backup, Contents, Inventory, LogState, Lookup, Recovery, RetainedStart,
+};
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_binlog::scn::Scn;
 use kingbus_cdc::resume::{self, ResumeError};
@@ -150,6 +152,35 @@ impl Archive {
         *locked(&self.seen) = Some(seen.clone());
         locked(&self.listeners).iter().for_each(Subscription::wake);
         Ok(Some(seen))
+    }
+
+    /// Returns the clone whose name `is_wanted`, or without that the newest good one.
+    pub async fn find_clone(
+        &self,
+        status: &Status,
+        is_wanted: Option<impl Fn(&str) -> bool>,
+    ) -> Result<(Bucket, Arc<Backup>), ArchiveError> {
+        let missing = || {
+            let text = "The archive has no such clone backup that is good. See `kingbus backups list`, and take \
+                one with `kingbus backups create --method clone`.";
+            Refusal::new(ErrorCode::NotFound, text)
+        };
+        let Listing {
+            bucket, contents, ..
+        } = self.list(status).await?.ok_or_else(missing)?;
+        let log = LogState::from(status);
+        let found = match is_wanted {
+            None => Recovery::new(&contents, Some(&log)).newest_good_clone(),
+            Some(is_wanted) => {
+                let mut all = contents
+                    .backups()
+                    .finished()
+                    .iter()
+                    .map(|listed| &listed.backup);
+                all.find(|backup| backup.recorded_clone.is_some() && is_wanted(&backup.name))
+            }
+        };
+        Ok((bucket, found.ok_or_else(missing)?.clone()))
     }
 
     /// Wakes this subscriber after each listing.

@@ -82,15 +82,16 @@ impl Port {
     /// Returns the accounts that may log in to this stream.
     pub fn account(&self) -> Arc<Account> {
         let access = self.access.borrow();
-        match &self.stream {
-            None => access.account.clone(),
-            Some((name, stored)) => Arc::new(in_stream(
+        let account = match &self.stream {
+            None => (*access.account).clone(),
+            Some((name, stored)) => in_stream(
                 access.stream_account.clone(),
                 &access.password,
                 name,
                 stored.clone(),
-            )),
-        }
+            ),
+        };
+        Arc::new(account.and_tickets(self.keys.ticket_key()))
     }
 
     /// Returns the greeting, and whether the login chooses among several streams. If it does, a stream

@@ -73,13 +73,13 @@ impl<'a> Eligible<'a> {
 
     /// Returns the GTIDs from which a restore can start, newest first.
     pub fn starts(&self) -> Vec<&'a GtidSet> {
-        self.0.iter().map(|backup| &backup.gtids).collect()
+        self.0.iter().map(|backup| backup.latest_gtids()).collect()
     }
 
     /// Returns the newest one that has nothing after `target`.
     pub fn before(&self, target: &GtidSet) -> Result<&'a Arc<Backup>, ChoiceError> {
         let mut all = self.0.iter().copied();
-        all.find(|backup| target.contains_set(&backup.gtids))
+        all.find(|backup| target.contains_set(backup.latest_gtids()))
             .ok_or_else(|| {
                 let oldest = self.0.last().expect("there is at least one");
                 ChoiceError::TargetTooEarly {

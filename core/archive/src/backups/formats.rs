@@ -4,6 +4,7 @@
 use std::fmt;
 
 use kingbus_binlog::gtid::GtidSet;
+use kingbus_clone::RecordedClone;
 use serde::{Deserialize, Serialize};
 
 use crate::{ObjectKind, ObjectName, Part};
@@ -19,8 +20,10 @@ pub struct Backup {
     pub tool: String,
     /// The version of the server that it was taken from, if that is known.
     pub server_version: Option<String>,
-    /// The transactions in it. While it runs, it will have at least these.
+    /// The transactions in it. A clone, and any backup while it runs, has at least these.
     pub gtids: GtidSet,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recorded_clone: Option<RecordedClone>,
     /// When the server had at most these transactions, in Unix seconds.
     pub taken_s: u64,
     /// Why it may not roll forward, although its tool has succeeded.
@@ -44,6 +47,8 @@ pub enum Method {
     #[default]
     Dump,
     MariadbBackup,
+    /// What a donor has sent for `CLONE`. Since cluster version 7.
+    Clone,
     /// The output of an operator's own command.
     External,
 }
@@ -87,6 +92,12 @@ impl Backup {
         sizes.fold(0, u64::saturating_add)
     }
 
+    /// Returns the transactions that it may have, and that a restore's target must therefore include.
+    pub fn latest_gtids(&self) -> &GtidSet {
+        let clone = self.recorded_clone.as_ref();
+        clone.map_or(&self.gtids, |clone| &clone.latest_gtids)
+    }
+
     /// Describes the values that a restore gets wrong, if there are any.
     pub fn changed_values(&self) -> Option<String> {
         let rounded = self.rounded_column.as_ref();
@@ -115,6 +126,7 @@ impl Method {
         match self {
             Method::Dump => "dump",
             Method::MariadbBackup => "mariadb-backup",
+            Method::Clone => "clone",
             Method::External => "external",
         }
     }

@@ -117,7 +117,7 @@ impl Backups {
         intact
             .rev()
             .map(|listed| &listed.backup)
-            .filter(|backup| target.contains_set(&backup.gtids))
+            .filter(|backup| target.contains_set(backup.latest_gtids()))
     }
 }
 

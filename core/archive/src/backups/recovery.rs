@@ -84,7 +84,7 @@ impl<'a> Recovery<'a> {
             BackupState::Gap(missing)
         } else if self
             .log
-            .is_some_and(|log| !log.executed.contains_set(gtids))
+            .is_some_and(|log| !log.executed.contains_set(listed.backup.latest_gtids()))
         {
             BackupState::Unrelated
         } else {
@@ -96,6 +96,14 @@ impl<'a> Recovery<'a> {
     pub fn usable(&self) -> impl DoubleEndedIterator<Item = &'a ListedBackup> {
         let all = self.backups.finished().iter();
         all.filter(|listed| self.state(listed) == BackupState::Usable)
+    }
+
+    /// Returns the backup that a node sends for a `CLONE` that names none.
+    pub fn newest_good_clone(&self) -> Option<&'a Arc<Backup>> {
+        let mut all = self.backups.finished().iter();
+        let found =
+            all.rfind(|listed| listed.backup.recorded_clone.is_some() && self.is_good(listed));
+        found.map(|listed| &listed.backup)
     }
 
     pub fn window(&self) -> Option<Window> {
@@ -112,7 +120,7 @@ impl<'a> Recovery<'a> {
         // A backup shows that nothing was committed for a while, unless it is ahead of the archive.
         let is_reached = |backup: &&Arc<Backup>| {
             backup
-                .gtids
+                .latest_gtids()
                 .minus(&range.before)
                 .minus(&range.gtids)
                 .is_empty()

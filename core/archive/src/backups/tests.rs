@@ -179,6 +179,63 @@ fn replaced_backup_expires_before_its_binlog() {
 }
 
 #[test]
+fn inexact_backup_replaces_only_inexact_ones() {
+    let mut storage = storage();
+    add(&mut storage, backup(1));
+    let rounded_column = Some("d.t.f".to_owned());
+    add(
+        &mut storage,
+        Backup {
+            rounded_column,
+            ..backup(2)
+        },
+    );
+    let inexact = Some("d.t.doc".to_owned());
+    add(
+        &mut storage,
+        Backup {
+            inexact,
+            ..backup(6)
+        },
+    );
+    storage.set_clock_s(7_000);
+    storage.put("k6.checked", None);
+    assert_eq!(
+        deleted(&storage, Cleanup::Expired),
+        "k2.backup k2.00000000.piece k2.started"
+    );
+}
+
+#[test]
+fn clone_is_chosen_only_for_a_target_after_all_that_it_may_have() {
+    let mut storage = storage();
+    add(&mut storage, backup(2));
+    let recorded_clone = Some(kingbus_clone::RecordedClone {
+        latest_gtids: gtids(1, 58),
+        ..Default::default()
+    });
+    add(
+        &mut storage,
+        Backup {
+            recorded_clone,
+            ..backup(6)
+        },
+    );
+    let contents = storage.contents();
+    let eligible = contents
+        .backups()
+        .eligible(None, &gtids(1, 70))
+        .expect("there are two");
+    let chosen = [57, 58].map(|last| {
+        &*eligible
+            .before(&gtids(1, last))
+            .expect("it is late enough")
+            .name
+    });
+    assert_eq!(chosen, ["k2", "k6"]);
+}
+
+#[test]
 fn successor_is_read_before_anything_expires() {
     let mut storage = storage();
     let to_check = |storage: &Storage| {

@@ -13,6 +13,8 @@ pub enum Caveat {
     ServerDiffers(String),
     Ddl(Gtid),
     PreparedXa,
+    /// This table was created during a clone.
+    OtherEngine(String),
 }
 
 /// A reason to doubt a backup.
@@ -64,6 +66,7 @@ impl fmt::Display for Caveat {
                     "the rows of {server} were known to differ from the source's"
                 )
             }
+            Caveat::OtherEngine(table) => write!(f, "a clone leaves {table} empty"),
             Caveat::Ddl(gtid) => write!(f, "DDL ran during the dump, in {gtid}"),
             Caveat::PreparedXa => {
                 f.write_str("XA transactions ran during the dump, which leaves out prepared ones")

@@ -32,6 +32,8 @@ const CREATE_TABLE: &str = "CREATE TABLE ";
 const MYSQL_GTIDS: &str = "SET @@GLOBAL.GTID_PURGED=";
 /// Since 5.7.36, this comment and the GTIDs follow the rows.
 const LATE_GTIDS: &str = "-- GTID state at the end";
+/// MariaDB rejects a row under this lock if its table has a sequence as a default.
+const LOCK_TABLE: &str = "LOCK TABLES `";
 const TABLESPACE: &str = "\n) /*!50100 TABLESPACE `";
 
 /// A line is told by this many bytes.
@@ -74,6 +76,7 @@ enum Line {
     Other,
     Table,
     Gtids,
+    Lock,
 }
 
 impl LoadSettings {
@@ -192,7 +195,7 @@ impl LoadFilter {
             let len = memchr::memchr(b'\n', bytes).map_or(bytes.len(), |at| at + 1);
             let len = match self.line {
                 Line::Undecided => len.min(LINE_START_BYTES - self.held.len()),
-                Line::Other | Line::Table | Line::Gtids => len,
+                Line::Other | Line::Table | Line::Gtids | Line::Lock => len,
             };
             let (part, rest) = bytes.split_at(len);
             bytes = rest;
@@ -221,6 +224,9 @@ impl LoadFilter {
         if starts(CREATE_TABLE) {
             return Line::Table;
         }
+        if starts(LOCK_TABLE) {
+            return Line::Lock;
+        }
         // Anywhere else, it is part of a routine or a comment.
         if starts(MYSQL_GTIDS) && (!self.is_after_header || self.expects_late_gtids) {
             return Line::Gtids;
@@ -242,12 +248,15 @@ impl LoadFilter {
         match self.line {
             Line::Undecided => return,
             Line::Other => {}
-            Line::Table | Line::Gtids if self.held.len() > HELD_BYTES_MAX => {
+            Line::Table | Line::Gtids | Line::Lock if self.held.len() > HELD_BYTES_MAX => {
                 self.line = Line::Other
             }
             Line::Table | Line::Gtids if !self.held.ends_with(b";\n") => return,
             Line::Table => self.create_tablespace(out),
             Line::Gtids => self.held.clear(),
+            Line::Lock if !ends_line => return,
+            Line::Lock if self.held.ends_with(b"` WRITE;\n") => self.held.clear(),
+            Line::Lock => {}
         }
         out.append(&mut self.held);
         if ends_line {

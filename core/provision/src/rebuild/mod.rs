@@ -7,7 +7,6 @@
 //!
 //! Nothing is erased before the copy starts. A marker on the server tells a later run whether it finished.
 
-mod clone;
 mod donor;
 mod dump;
 mod errant;
@@ -19,6 +18,7 @@ use kingbus_mysql::{Action, DifferentSetting, Threads, on};
 
 use crate::attach::{self, Attach};
 use crate::channel::{Ca, on_each_channel};
+use crate::clone::{self, BackupDonor};
 use crate::error::{Error, Problem};
 use crate::inspection::Inspection;
 use crate::marker;
@@ -31,6 +31,8 @@ pub struct Rebuild {
     pub attach: Attach,
     /// By default, a healthy candidate, or else the source.
     pub donor: Option<Server>,
+    /// A backup to clone in place of a donor.
+    pub backup: Option<Box<BackupDonor>>,
     /// By default, CLONE where it copies everything.
     pub method: Option<Method>,
     /// Databases that may be erased although the source does not have them.
@@ -47,6 +49,13 @@ pub struct Rebuild {
 pub enum Method {
     Clone,
     Dump,
+}
+
+/// Where the copy comes from.
+enum Origin<'a> {
+    Backup(&'a BackupDonor),
+    Clone(Inspection),
+    Dump(Inspection),
 }
 
 impl Rebuild {
@@ -129,9 +138,8 @@ impl Rebuild {
         {
             return Err(target.problem(Problem::DifferentSetting(setting.to_string())));
         }
-        let donor = donor::choose(world, target, self.donor.as_ref())?;
         let mut plan = Plan::default();
-        let method = self.choose_method(world, target, &donor, &mut plan)?;
+        let origin = self.choose_origin(world, target, &mut plan)?;
 
         attach::start_maintenance(&mut plan, target);
         settings::make_read_only(&mut plan, server, seen);
@@ -166,9 +174,10 @@ impl Rebuild {
             "Roll back any prepared XA transactions",
             safety::roll_back_prepared,
         );
-        match method {
-            Method::Clone => clone::plan(world, target, &donor, &self.login, &mut plan)?,
-            Method::Dump => dump::plan(world, self, target, &donor, &databases, &mut plan)?,
+        match &origin {
+            Origin::Backup(backup) => backup.plan(world, (server, seen), "", &mut plan)?,
+            Origin::Clone(donor) => clone::plan(world, target, donor, &self.login, &mut plan)?,
+            Origin::Dump(donor) => dump::plan(world, self, target, donor, &databases, &mut plan)?,
         }
         let cluster = &target.cluster;
         if let Some(text) = cluster.known_difference(&cluster.source) {
@@ -181,26 +190,36 @@ impl Rebuild {
             plan.notes
                 .push(format!("{server} will no longer be a delayed replica."));
         }
-        Ok((plan, method))
+        Ok((
+            plan,
+            if let Origin::Dump(_) = origin {
+                Method::Dump
+            } else {
+                Method::Clone
+            },
+        ))
     }
 
-    fn choose_method(
+    fn choose_origin(
         &self,
         world: &mut dyn World,
         target: &Inspection,
-        donor: &Inspection,
         plan: &mut Plan,
-    ) -> Result<Method, Error> {
-        if self.method == Some(Method::Dump) {
-            return Ok(Method::Dump);
+    ) -> Result<Origin<'_>, Error> {
+        if let Some(backup) = &self.backup {
+            return Ok(Origin::Backup(backup));
         }
-        match (clone::obstacle(world, target, donor)?, self.method) {
-            (None, _) => Ok(Method::Clone),
+        let donor = donor::choose(world, target, self.donor.as_ref())?;
+        if self.method == Some(Method::Dump) {
+            return Ok(Origin::Dump(donor));
+        }
+        match (clone::obstacle(world, target, &donor)?, self.method) {
+            (None, _) => Ok(Origin::Clone(donor)),
             (Some(obstacle), Some(_)) => Err(target.problem(Problem::CannotClone(obstacle))),
             (Some(obstacle), None) => {
                 plan.notes
                     .push(format!("This uses a dump, because {obstacle}."));
-                Ok(Method::Dump)
+                Ok(Origin::Dump(donor))
             }
         }
     }

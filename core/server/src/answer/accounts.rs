@@ -234,6 +234,7 @@ fn grant(name: &str, rights: Privileges) -> String {
         (rights.query, "SELECT, LOCK TABLES"),
         (rights.replicate, "REPLICATION SLAVE"),
         (rights.monitor, "REPLICATION CLIENT"),
+        (rights.clone, "CLONE_ADMIN"),
         (
             rights.admin,
             "CREATE USER, BINLOG_ADMIN, CONNECTION_ADMIN, REPLICATION_SLAVE_ADMIN",

@@ -65,6 +65,7 @@ impl Session {
             (Some(_), Some(_)) => Requires::Certificate,
         };
         let (account, key) = (self.account.clone(), self.key.clone());
+        self.ticket = account.ticket(response.user);
         let (login, step) = Login::begin(account, key, greeting, response, secured);
         let configured = self.account.configured();
         let stored = self.account.stored().clone();

@@ -99,6 +99,7 @@ impl Session {
                 self.write(|writer| writer.ok());
             }
             Ok(Command::Dump(dump)) => self.dump(dump),
+            Ok(Command::Clone) => self.start_clone(unix_time),
             Err(BadCommand { error, fatal: true }) => self.fail(error),
             Err(BadCommand {
                 error,
@@ -175,6 +176,25 @@ impl Session {
             Ok(()) => self.send(encoded),
             Err(exhausted) => self.write(|writer| writer.error(&errors::out_of_memory(&exhausted))),
         }
+    }
+
+    /// Hands the connection to the shell. A backup has every row and password hash, so it needs TLS.
+    fn start_clone(&mut self, unix_time: u64) {
+        let is_allowed = match self.ticket {
+            Some(ticket) => !ticket.has_expired(unix_time),
+            None => self.conversation.rights.clone,
+        };
+        if !is_allowed {
+            return self.fail(errors::missing_privilege("CLONE_ADMIN"));
+        }
+        if self.conversation.encryption.is_none() || self.packed.is_some() {
+            let text =
+                "kingbus sends a clone only over TLS, and with clone_enable_compression = OFF";
+            return self.fail(SqlError::new(1235, "42000", text));
+        }
+        self.write(|writer| writer.ok());
+        self.phase = Phase::Closed;
+        self.outputs.push_back(Output::Clone(self.ticket));
     }
 
     fn dump(&mut self, mut dump: Dump) {

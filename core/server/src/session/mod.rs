@@ -19,6 +19,7 @@ use kingbus_base::budget::{Budget, Reservation};
 use kingbus_base::types::Coordinate;
 use kingbus_binlog::gtid::Uuid;
 use kingbus_binlog::scn::Scn;
+use kingbus_clone::Ticket;
 use kingbus_protocol::compression::Method;
 use kingbus_protocol::packet::Inbound;
 
@@ -127,6 +128,8 @@ pub enum Output {
     Denied(String),
     /// Ask the node for a dump; its events go through [`Session::frame`].
     Dump(DumpRequest),
+    /// The rest of the connection is the clone protocol, for this ticket's backup or else the newest good one.
+    Clone(Option<Ticket>),
     /// A request to the node. The next input must be [`Input::NodeReply`].
     Ask(NodeRequest),
     /// A request to the query server, which [`Input::Upstream`] completes.
@@ -161,6 +164,8 @@ pub struct Session {
     is_shared: bool,
     /// The last transaction of any dump, if the login name has one.
     until: Option<Scn>,
+    /// What the login name stands for, if it is not an account.
+    ticket: Option<Ticket>,
     registration: Option<Registration>,
     conversation: SessionState,
     prepared: Prepared,
@@ -208,7 +213,7 @@ enum Phase {
     AwaitingReply(AwaitingReply),
     /// Streaming events.
     Dumping,
-    /// `Output::Close` has been emitted.
+    /// `Output::Close` or `Output::Clone` has been emitted.
     Closed,
 }
 
@@ -256,6 +261,7 @@ impl Session {
             stream: DEFAULT.to_owned(),
             is_shared: false,
             until: None,
+            ticket: None,
             registration: None,
             agreed: 0,
             seq: 0,

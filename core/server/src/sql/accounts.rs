@@ -250,6 +250,7 @@ impl Parser<'_> {
             let named = named.join(" ");
             match named.as_str() {
                 "SELECT" => rights.query = true,
+                "CLONE_ADMIN" => rights.clone = true,
                 "REPLICATION SLAVE" | "REPLICATION REPLICA" => rights.replicate = true,
                 "REPLICATION CLIENT" | "PROCESS" | "BINLOG MONITOR" | "SLAVE MONITOR"
                 | "REPLICA MONITOR" => rights.monitor = true,
@@ -258,7 +259,12 @@ impl Parser<'_> {
                 | "BINLOG_ADMIN"
                 | "CONNECTION_ADMIN"
                 | "REPLICATION_SLAVE_ADMIN" => rights.admin = true,
-                "ALL" | "ALL PRIVILEGES" => rights = Privileges::ALL,
+                "ALL" | "ALL PRIVILEGES" => {
+                    rights = Privileges {
+                        clone: rights.clone,
+                        ..Privileges::ALL
+                    }
+                }
                 // A role.
                 _ if named.is_empty() || self.word(of) => return Ok(None),
                 other if IGNORED_PRIVILEGES.split(", ").any(|known| known == other) => {}

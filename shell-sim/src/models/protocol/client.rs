@@ -362,6 +362,7 @@ impl Client {
                 Output::Route(_) | Output::Upstream(_) => {
                     unreachable!("the account has no query privilege")
                 }
+                Output::Clone(_) => unreachable!("the account has no clone privilege"),
                 Output::LogIn => self.session.step(Input::Admitted {
                     has_slot: true,
                     unix_time: UNIX_TIME,

@@ -11,6 +11,7 @@ use clap::{Args, ValueEnum};
 use kingbus_archive::{Backup, Caveat, FORMAT, Method};
 use kingbus_archive_storage::{BackupUpload, Bucket};
 use kingbus_binlog::gtid::GtidSet;
+use kingbus_clone::Recorder;
 use kingbus_log::state::failover_state::Server;
 use kingbus_mysql::InexactColumn;
 use kingbus_platform::config::{units, user_input};
@@ -18,16 +19,16 @@ use kingbus_platform::os;
 use kingbus_provision::backup::{Subject, check_gtids};
 use kingbus_provision::dump::complete_position;
 use kingbus_restore::position::gtids_in;
+use kingbus_sql_client::Options;
 use serde_json::json;
 use tokio::runtime::Runtime;
 
-use super::new_name;
-use super::tool;
+use super::{clone, new_name, tool};
 use crate::archive::location::{ArchiveArgs, list_newest, refreshed_status};
 use crate::binlog::restore::job::clock_time;
 use crate::binlog::restore::writes::{ddl_during_dump, has_xa_prepare};
-use crate::client::Client;
 use crate::client::node_args::NodeArgs;
+use crate::client::{Client, note};
 use crate::servers::connections::Connections;
 use crate::servers::dump::Dumper;
 use crate::servers::login_args::LoginArgs;
@@ -54,9 +55,10 @@ pub(crate) struct CreateArgs {
     /// Its TCP port [default: 3306]
     #[arg(long)]
     port: Option<u16>,
-    /// The tool to run. mariadb-backup must run on the server's host
-    #[arg(long, default_value = "dump")]
-    method: MethodArg,
+    /// How to copy it. mariadb-backup must run on the server's host [default: clone where that is possible,
+    /// or else dump]
+    #[arg(long)]
+    method: Option<MethodArg>,
     /// Let a dump block a writable server's writes, as it must for tables other than InnoDB
     #[arg(long)]
     allow_lock: bool,
@@ -83,6 +85,8 @@ pub(crate) struct CreateArgs {
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum MethodArg {
+    /// A physical copy, as for CLONE
+    Clone,
     /// mysqldump, or mariadb-dump
     Dump,
     MariadbBackup,
@@ -145,6 +149,7 @@ impl CreateArgs {
         );
         let fields = json!({
             "name": backup.name,
+            "method": backup.method.as_str(),
             "gtids": backup.gtids,
             "bytes": backup.bytes(),
             "stored_bytes": backup.stored_bytes(),
@@ -161,7 +166,8 @@ impl CreateArgs {
         };
         let server = server_at(host, self.port)?;
         let subject = Subject::inspect(&mut attempt.world, &server, self.force)?;
-        let mut backup = match self.method {
+        let mut backup = match attempt.choose_method(&subject, self.method)? {
+            MethodArg::Clone => attempt.record_clone(&server, &subject)?,
             MethodArg::Dump => attempt.dump(&subject, self)?,
             MethodArg::MariadbBackup => attempt.physical(&server, &subject)?,
         };
@@ -198,6 +204,50 @@ fn check_archive(client: &Client, bucket: &Bucket) -> Result<()> {
 }
 
 impl Attempt {
+    fn choose_method(&mut self, subject: &Subject, wanted: Option<MethodArg>) -> Result<MethodArg> {
+        if let Some(method @ (MethodArg::Dump | MethodArg::MariadbBackup)) = wanted {
+            return Ok(method);
+        }
+        let is_encrypted = !self.bucket.settings().keys.is_empty();
+        let mut obstacle =
+            subject.clone_obstacle(&mut self.world, wanted.is_none(), is_encrypted)?;
+        if fetch_status(&self.client)?.status.cluster_version < kingbus_clone::CLUSTER_VERSION {
+            obstacle.get_or_insert("a clone needs `kingbus upgrade finalize` first".to_owned());
+        }
+        match (obstacle, wanted) {
+            (None, _) => Ok(MethodArg::Clone),
+            (Some(obstacle), Some(_)) => bail!("Cannot take a clone, because {obstacle}."),
+            (Some(obstacle), None) => {
+                note(&format!("This uses a dump, because {obstacle}."));
+                Ok(MethodArg::Dump)
+            }
+        }
+    }
+
+    fn record_clone(&mut self, server: &Server, subject: &Subject) -> Result<Backup> {
+        let draft = draft(Method::Clone, "CLONE", Some(subject));
+        let log_in = || {
+            self.world
+                .connections
+                .log_in(server, Options::default(), &[Recorder::SESSION])
+        };
+        let mut backup = self.runtime.block_on(unless_stopped(async {
+            let (mut main, mut second) = (log_in().await?, log_in().await?);
+            let upload = self
+                .upload
+                .insert(BackupUpload::start(&self.bucket, draft).await?);
+            clone::record([&mut main, &mut second], upload).await?;
+            Ok(upload.end().await?)
+        }))?;
+        // The session has been idle for as long as the clone took.
+        self.world.disconnect();
+        let (recorded, empty_table) = subject.end_clone(&mut self.world)?;
+        backup.recorded_clone = Some(recorded);
+        backup.caveat = empty_table.map(|table| Caveat::OtherEngine(table).to_string());
+        backup.taken_s = os::unix_time() + 1;
+        Ok(backup)
+    }
+
     fn dump(&mut self, subject: &Subject, args: &CreateArgs) -> Result<Backup> {
         let dump = subject.plan_dump(&mut self.world, args.allow_lock)?;
         let server = &dump.donor;

@@ -12,7 +12,7 @@ use kingbus_archive::{Backup, Drill, DrillOutcome, DrillVerdict, FORMAT, Method}
 use kingbus_archive_storage::{ArchiveError, Bucket};
 use kingbus_compare::{Comparison, Report};
 use kingbus_platform::os;
-use kingbus_provision::Login;
+use kingbus_provision::{Login, Problem};
 use serde_json::json;
 
 use super::new_name;
@@ -113,6 +113,9 @@ impl DrillArgs {
                     error.context("The drill is not recorded, because the storage has failed")
                 );
             }
+            Err(error) if is_of_server(&error) => {
+                return Err(error.context("The drill is not recorded"));
+            }
             other => other,
         };
         let restore_s = restored.is_ok().then(|| began.elapsed().as_secs());
@@ -194,9 +197,9 @@ impl DrillArgs {
         backup: &Backup,
     ) -> Result<Job<'a>> {
         let name = &backup.name;
-        if backup.method != Method::Dump && !self.loaded {
+        if !matches!(backup.method, Method::Dump | Method::Clone) && !self.loaded {
             bail!(
-                "{name} is not a dump. Start a server on its data, as `kingbus restore --from-backup` \
+                "{name} is neither a clone nor a dump. Start a server on its data, as `kingbus restore --from-backup` \
                  explains. Then add --backup {name} --loaded."
             );
         }
@@ -219,7 +222,7 @@ impl DrillArgs {
         if self.loaded {
             job.check_position()?;
             let executed = access.session(|server| Ok(server.observation().executed.clone()))?;
-            if !backup.gtids.contains_set(&executed) {
+            if !backup.latest_gtids().contains_set(&executed) {
                 bail!(
                     "The server has transactions that {name} does not, so it would not test that backup."
                 );
@@ -252,6 +255,17 @@ impl DrillArgs {
         job.check()?;
         job.roll_forward().map(drop)
     }
+}
+
+/// Whether a clone has stopped for a reason that says nothing about the backup.
+fn is_of_server(error: &anyhow::Error) -> bool {
+    let problem = error
+        .downcast_ref()
+        .and_then(kingbus_provision::Error::problem);
+    matches!(
+        problem,
+        Some(Problem::AccountReplaced | Problem::NotRestarted(_))
+    )
 }
 
 fn compare_rows(job: &Job<'_>, source: &Connections, comparison: &Comparison) -> Result<Report> {

@@ -1,6 +1,7 @@
 //! Implements `kingbus backups`. `list`, `fetch` and `remove` use only the archive, so they work when all
 //! nodes are down.
 
+mod clone;
 mod create;
 mod drill;
 mod tool;
@@ -35,7 +36,7 @@ use crate::terminal::warning::{Warning, warn};
 pub(crate) enum BackupCommand {
     /// List the backups, and the times to which they can be restored
     List(LocationArgs),
-    /// Run a backup tool, and store its output in the archive
+    /// Back up a server into the archive
     Create(Box<CreateArgs>),
     /// Download a backup, as its tool wrote it
     Fetch {

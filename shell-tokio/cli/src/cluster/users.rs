@@ -31,7 +31,7 @@ pub(crate) enum UsersCommand {
         /// File containing the password; or set KINGBUS_USER_PASSWORD
         #[arg(long, value_name = "FILE")]
         password_file: Option<PathBuf>,
-        /// Comma-separated list of replicate, monitor, query and admin
+        /// Comma-separated list of replicate, monitor, query, clone and admin
         #[arg(long, value_delimiter = ',', default_value = "replicate,monitor")]
         privileges: Vec<String>,
         /// Require TLS (ssl) or a client certificate (x509)

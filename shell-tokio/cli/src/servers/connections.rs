@@ -88,31 +88,43 @@ impl Connections {
         options: Options<'_>,
         setup: &[impl AsRef<str>],
     ) -> Result<Connection> {
-        let definition = self.definition(server)?;
-        let client = self.runtime.block_on(async {
-            let mut client =
-                SqlClient::connect(&definition, &self.keys, &Logins::default(), options).await?;
-            // A client program logs in next, and would send the password to any server that asks for it.
-            client.check_certificate()?;
-            client.allow_large_results();
-            for statement in setup {
-                client.rows(statement.as_ref()).await?;
-            }
-            anyhow::Ok(client)
-        })?;
+        let client = self.runtime.block_on(self.log_in(server, options, setup))?;
         Ok(Connection {
             client: Some(client),
             runtime: self.runtime.clone(),
         })
     }
 
+    /// Like [`open_with`](Self::open_with), on the caller's runtime.
+    pub(crate) async fn log_in(
+        &self,
+        server: &Server,
+        options: Options<'_>,
+        setup: &[impl AsRef<str>],
+    ) -> Result<SqlClient> {
+        let definition = self.definition(server)?;
+        let mut client =
+            SqlClient::connect(&definition, &self.keys, &Logins::default(), options).await?;
+        // A client program logs in next, and would send the password to any server that asks for it.
+        client.check_certificate()?;
+        client.allow_large_results();
+        for statement in setup {
+            client.rows(statement.as_ref()).await?;
+        }
+        Ok(client)
+    }
+
     /// Whether a server rejects the account. Any other failure proves nothing.
     pub(crate) fn is_denied(&self, server: &Server) -> bool {
+        self.login_problem(server) == Some(Misconfiguration::AccessDenied)
+    }
+
+    pub(crate) fn login_problem(&self, server: &Server) -> Option<Misconfiguration> {
         let opened = self.open(server, PROBE_TIMEOUT, &[] as &[&str]);
         let failure = opened
             .err()
             .and_then(|error| error.downcast::<Failure>().ok());
-        failure.is_some_and(|failure| failure.cause == Some(Misconfiguration::AccessDenied))
+        failure?.cause
     }
 }
 

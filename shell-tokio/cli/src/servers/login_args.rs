@@ -9,9 +9,10 @@ use kingbus_admin_api::endpoints;
 use kingbus_api::refusal::ErrorCode;
 use kingbus_api::streams::{DEFAULT, STREAM_PASSWORD_VERSION, login_name};
 use kingbus_base::types::StreamId;
+use kingbus_log::state::failover_state::Server;
 use kingbus_platform::config::new_source::NewSource;
 use kingbus_platform::secret::Secret;
-use kingbus_provision::Login;
+use kingbus_provision::{BackupDonor, Login};
 use kingbus_sql_client::known_servers;
 
 use super::connections::Connections;
@@ -105,6 +106,22 @@ pub(crate) fn node_login(
         login.password = password.reveal().to_owned();
     }
     Ok(login)
+}
+
+/// Asks for a login with which a server clones a backup, or `latest`, from the MySQL port `node`.
+pub(crate) fn backup_donor(client: &Client, backup: &str, node: Server) -> Result<BackupDonor> {
+    let clone = client.call(&endpoints::CLONE_LOGIN.of(backup))?.parse()?;
+    Ok(BackupDonor {
+        name: clone.backup,
+        server_version: clone.server_version,
+        plugins: clone.plugins,
+        settings: clone.settings,
+        node,
+        login: Login {
+            user: clone.user,
+            password: clone.password,
+        },
+    })
 }
 
 /// Returns a login with which the source's binlog is read.

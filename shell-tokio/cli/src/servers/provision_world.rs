@@ -22,7 +22,7 @@ use kingbus_log::state::failover_state::Server;
 use kingbus_mysql::{Io, SessionError};
 use kingbus_platform::config::new_source::NewSource;
 use kingbus_provision::{Cluster, Error, Login, SESSION, Task, Tools, World};
-use kingbus_source::Reply;
+use kingbus_source::{Misconfiguration, Reply};
 
 use super::connections::{Connection, Connections, lost, now_ms};
 use super::{dump, programs, salvage, server};
@@ -66,6 +66,23 @@ impl ProvisionWorld {
     /// Ends its sessions. The next statement logs in again.
     pub(crate) fn disconnect(&mut self) {
         self.sessions.clear();
+    }
+
+    /// Returns the MySQL port of a node that is up. If none is reachable from here, it returns the first.
+    pub(super) fn reachable_node(&mut self) -> Result<Server> {
+        let nodes = self.read_cluster()?.nodes;
+        let runtime = crate::runtime::new()?;
+        let is_up = |node: &&Server| {
+            runtime
+                .block_on(kingbus_sql_client::connect(&node.to_string()))
+                .is_ok()
+        };
+        Ok(nodes
+            .iter()
+            .find(is_up)
+            .or(nodes.first())
+            .ok_or(Error::NoNodes)?
+            .clone())
     }
 
     fn client(&self) -> Result<&Client> {
@@ -233,6 +250,14 @@ impl World for ProvisionWorld {
         progress: &str,
     ) -> Result<Reply, Error> {
         self.run_long(server, statement, progress).map_err(io)
+    }
+
+    fn is_denied(&mut self, server: &Server) -> bool {
+        // For an unknown user, MySQL picks an authentication plugin at random, even one that is disabled.
+        matches!(
+            self.connections.login_problem(server),
+            Some(Misconfiguration::AccessDenied | Misconfiguration::LoginRefused)
+        )
     }
 
     fn cluster(&mut self) -> Result<Cluster, Error> {

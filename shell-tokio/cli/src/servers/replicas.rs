@@ -15,14 +15,14 @@ use kingbus_provision::{
 use serde_json::json;
 
 use super::compare::{self, LimitArgs};
-use super::login_args::{LoginArgs, node_login, source_login};
+use super::login_args::{LoginArgs, backup_donor, node_login, source_login};
 use super::provision_world::ProvisionWorld;
 use super::{run, server};
 use crate::client::Client;
 use crate::client::node_args::NodeArgs;
 use crate::servers::replica_sql::check_replication_password;
 use crate::terminal::confirm::ConfirmArgs;
-use crate::terminal::output::{detail, message};
+use crate::terminal::output::{detail, done, message};
 use crate::terminal::warning::{Warning, warn};
 
 const NODE_PORT: u16 = 3307;
@@ -81,6 +81,9 @@ pub(crate) struct RebuildArgs {
     /// The server to copy [default: a healthy candidate, or else the source]
     #[arg(long, value_name = "HOST[:PORT]", value_parser = server)]
     donor: Option<Server>,
+    /// Clone the newest good backup from a node, instead of a server. The rows are then not compared
+    #[arg(long, conflicts_with_all = ["donor", "method", "accept_inexact"])]
+    from_backup: bool,
     /// How to copy it [default: clone, where that is possible and copies every table]
     #[arg(long)]
     method: Option<MethodArg>,
@@ -138,8 +141,18 @@ impl RebuildArgs {
         let client = replica.node.client()?;
         let mut world =
             ProvisionWorld::new(replica.login.connections(&client)?, Some(client.clone()));
+        let attach = replica.attachment(&client, &mut world, self.placement)?;
+        let mut backup = None;
+        if self.from_backup {
+            let node = match attach.nodes.first() {
+                Some(named) => named.clone(),
+                None => world.reachable_node()?,
+            };
+            backup = Some(Box::new(backup_donor(&client, "latest", node)?));
+        }
         let rebuild = Rebuild {
-            attach: replica.attachment(&client, &mut world, self.placement)?,
+            attach,
+            backup,
             donor: self.donor,
             method: self.method.map(|method| match method {
                 MethodArg::Clone => Method::Clone,
@@ -154,6 +167,13 @@ impl RebuildArgs {
             return Ok(());
         }
         let server = &replica.server;
+        if self.from_backup {
+            let text = format!(
+                "{server} is rebuilt, and replicates. To check its rows, which reads all of the source's, run \
+                 `kingbus replicas compare {server}`."
+            );
+            return done(&text, json!({ "errant_files": world.saved }));
+        }
         detail(&format!(
             "{server} is rebuilt, and replicates. Comparing its rows.\n"
         ))?;

@@ -2,6 +2,7 @@
 //! events from the log.
 
 mod catch_up;
+mod clone;
 mod compressed;
 mod login;
 mod requests;
@@ -321,6 +322,10 @@ impl<'a> Connection<'a> {
                 Output::Dump(request) => {
                     self.flush(line).await?;
                     self.begin(line, request)?;
+                }
+                Output::Clone(ticket) => {
+                    self.flush(line).await?;
+                    return Err(Box::pin(self.serve_clone(line, ticket)).await);
                 }
                 Output::Ask(question) => {
                     self.flush(line).await?;

@@ -91,6 +91,7 @@ pub struct DerivedKeys {
     peer: [u8; 32],
     authority: [u8; 32],
     rsa: [u8; 32],
+    ticket: [u8; 32],
 }
 
 impl std::fmt::Debug for Keys {
@@ -125,6 +126,11 @@ impl Keys {
     /// nodes.
     pub fn rsa_seed(&self) -> [u8; 32] {
         self.present.rsa
+    }
+
+    /// Returns the key of the logins that may clone one backup.
+    pub fn ticket_key(&self) -> [u8; 32] {
+        self.present.ticket
     }
 
     /// Whether the previous secret is still configured.
@@ -199,6 +205,7 @@ impl DerivedKeys {
             peer: key(b"peer"),
             authority: key(b"authority"),
             rsa: key(b"rsa"),
+            ticket: key(b"ticket"),
         }
     }
 

@@ -42,6 +42,9 @@ impl Command {
             }
             Command::Refuse(refusal) => second(v2::Command::Refuse((&refusal).into())),
             Command::Skip(gtids) => second(v2::Command::Skip(gtids)),
+            Command::Account { by, number, change } if change.what.grants_clone() => {
+                seventh(v6::Command::Account { by, number, change })
+            }
             Command::Account { by, number, change } => {
                 second(v2::Command::Account { by, number, change })
             }

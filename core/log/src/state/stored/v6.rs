@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kingbus_base::version::Version;
+use kingbus_protocol::accounts::AccountChange;
 use serde::{Deserialize, Serialize};
 
 use super::delay::Delay;
@@ -95,6 +96,11 @@ pub enum Command {
         by: u64,
         number: u64,
         change: Box<RegistryChange>,
+    },
+    Account {
+        by: u64,
+        number: u64,
+        change: AccountChange,
     },
 }
 
@@ -270,6 +276,9 @@ impl From<Command> for catalog::Command {
             }
             Command::Registry { by, number, change } => {
                 catalog::Command::Registry { by, number, change }
+            }
+            Command::Account { by, number, change } => {
+                catalog::Command::Account { by, number, change }
             }
         }
     }

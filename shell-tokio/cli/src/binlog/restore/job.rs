@@ -4,16 +4,17 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use anyhow::{Context as _, Result, anyhow};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use kingbus_admin_api::binlog::{Place, RestorePoint};
 use kingbus_admin_api::cdc::WantedTables;
 use kingbus_admin_api::endpoints;
 use kingbus_api::schema::KnownTable;
-use kingbus_archive::Backup;
+use kingbus_archive::{Backup, Method};
 use kingbus_archive_storage::{BackupDownload, Bucket};
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::failover_state;
-use kingbus_mysql::Privilege;
+use kingbus_mysql::{Privilege, on};
+use kingbus_provision::BackupDonor;
 use kingbus_restore::load::{self, Load};
 use kingbus_restore::tables::{TableCheck, Tables, missing_objects};
 use kingbus_restore::{
@@ -30,7 +31,9 @@ use crate::client::remote_files::RemoteFile;
 use crate::client::{Client, note};
 use crate::servers::connections::{Connection, Connections};
 use crate::servers::dump::Loader;
+use crate::servers::login_args::backup_donor;
 use crate::servers::programs::find_tools;
+use crate::servers::provision_world::ProvisionWorld;
 use crate::status::fetch_status;
 use crate::terminal::progress;
 use crate::terminal::warning::{Warning, warn};
@@ -73,6 +76,10 @@ impl Access {
         work(Server::inspect(connection, &self.address, &stored)?)
     }
 
+    fn world(&self) -> ProvisionWorld {
+        ProvisionWorld::new(self.connections.clone(), Some(self.client.clone()))
+    }
+
     /// Returns this machine's address as the server sees it.
     fn local_address(&self) -> Result<IpAddr> {
         Ok(self.connect()?.client().local)
@@ -111,17 +118,74 @@ impl<'a> Job<'a> {
         })
     }
 
-    /// Fails unless this dump can be loaded into the server, and rolled forward.
+    /// Fails unless this dump or clone can be loaded into the server, and rolled forward.
     pub(crate) fn check_load(&self, bucket: &Bucket, backup: &Backup) -> Result<()> {
         let release = release_of(backup);
+        self.target.check_way_from(&backup.gtids)?;
+        let check_empty = || {
+            self.access
+                .session(|mut server| Ok(load::check_empty(&mut server, &self.target, release)?))
+        };
+        if backup.method == Method::Clone {
+            let (mut world, server) = (self.access.world(), &self.access.address);
+            if !BackupDonor::is_restored(&mut world, server)? {
+                check_empty()?;
+                self.donor(backup)?.plan_restore(&mut world, server)?;
+            }
+            return Ok(());
+        }
         bucket.check_key_of(&backup.name, backup.key.as_ref())?;
         find_tools(release.flavor())?;
-        self.target.check_way_from(&backup.gtids)?;
-        self.access
-            .session(|mut server| Ok(load::check_empty(&mut server, &self.target, release)?))
+        check_empty()
     }
 
     pub(crate) fn load(&mut self, bucket: &Bucket, backup: &Backup) -> Result<()> {
+        let events = match backup.method {
+            Method::Clone => self.load_clone(bucket, backup)?,
+            Method::Dump | Method::MariadbBackup | Method::External => {
+                self.load_dump(bucket, backup)?
+            }
+        };
+        if events > 0 {
+            note(&format!(
+                "Disabled {events} scheduled event(s), as on a replica. If this server becomes the source, run \
+                 ALTER EVENT ... ENABLE for them."
+            ));
+        }
+        self.settings.is_position_confirmed = true;
+        Ok(())
+    }
+
+    fn donor(&self, backup: &Backup) -> Result<BackupDonor> {
+        let account = &self.settings.account;
+        let node = failover_state::Server {
+            host: account.host.clone(),
+            port: account.port,
+        };
+        backup_donor(&self.access.client, &backup.name, node)
+    }
+
+    /// Continues where an earlier attempt has stopped. Returns how many scheduled events it has disabled.
+    fn load_clone(&mut self, bucket: &Bucket, backup: &Backup) -> Result<usize> {
+        let (mut world, server) = (self.access.world(), &self.access.address);
+        if !BackupDonor::is_restored(&mut world, server)? {
+            // The server may have been given tables while the operator read the plan.
+            self.check_load(bucket, backup)?;
+            self.donor(backup)?.restore(&mut world, server)?;
+        }
+        let executed = on(&mut world, server).gtids("gtid_executed")?;
+        ensure!(
+            executed.contains_set(&backup.gtids) && backup.latest_gtids().contains_set(&executed),
+            "The server has a clone, but not the GTIDs of {}. If an earlier attempt chose another backup, name \
+             that with --backup. Otherwise a client has written to it: start again with an empty server.",
+            backup.name
+        );
+        self.executed = executed;
+        Ok(BackupDonor::release(&mut world, server)?)
+    }
+
+    /// Returns how many scheduled events it has disabled.
+    fn load_dump(&self, bucket: &Bucket, backup: &Backup) -> Result<usize> {
         let (
             Access {
                 connections,
@@ -130,7 +194,7 @@ impl<'a> Job<'a> {
             },
             release,
         ) = (self.access, release_of(backup));
-        let events = self.access.session(|server| {
+        self.access.session(|server| {
             let load = Load::begin(server, &self.target, release)?;
             let mut loader = Loader::start(connections, address, &find_tools(release.flavor())?, true)?;
             let loaded = download(bucket, backup, |block| loader.write(block))
@@ -142,10 +206,7 @@ impl<'a> Job<'a> {
                      again, and --backup selects another",
                 )
             })
-        })?;
-        note_disabled_events(events);
-        self.settings.is_position_confirmed = true;
-        Ok(())
+        })
     }
 
     /// Fails unless the server may be told that it has the backup's transactions.
@@ -278,7 +339,7 @@ impl<'a> Job<'a> {
             scn: Some(self.point.last.as_ref().context(UNKNOWN)?.scn.0),
         };
         let tables = client.get(&endpoints::SCHEMA.query(&wanted))?;
-        anyhow::ensure!(!tables.is_empty(), UNKNOWN);
+        ensure!(!tables.is_empty(), UNKNOWN);
         Ok(tables)
     }
 }
@@ -299,15 +360,6 @@ pub(crate) fn download(
         }
         Ok(())
     })
-}
-
-fn note_disabled_events(count: usize) {
-    if count > 0 {
-        note(&format!(
-            "Disabled {count} scheduled event(s), as on a replica. If this server becomes the source, run \
-             ALTER EVENT ... ENABLE for them."
-        ));
-    }
 }
 
 fn release_of(backup: &Backup) -> Release {

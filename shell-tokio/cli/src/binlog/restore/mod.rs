@@ -124,7 +124,7 @@ impl RestoreArgs {
         export: Option<&ExportFile>,
     ) -> Result<Option<Job<'a>>> {
         let (bucket, backup, point) = self.choose_backup(&access.client)?;
-        if backup.method != Method::Dump {
+        if !matches!(backup.method, Method::Dump | Method::Clone) {
             bail!(unpack::advice(&backup));
         }
         let mut job = Job::new(
@@ -137,9 +137,13 @@ impl RestoreArgs {
         job.backup = Some(backup.clone());
         job.check_load(&bucket, &backup)?;
         export.inspect(|file| file.check_names(&job));
+        let accounts = if backup.method == Method::Clone {
+            "It restarts, and this account must be among them."
+        } else {
+            "This account keeps its password."
+        };
         let plan = format!(
-            "{}{}The server gets the backup's accounts and GTIDs in place of its own. This account keeps its \
-             password.\n",
+            "{}{}The server gets the backup's accounts and GTIDs in place of its own. {accounts}\n",
             unpack::backup_line(&backup),
             job.plan()
         );

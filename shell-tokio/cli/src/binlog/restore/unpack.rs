@@ -102,9 +102,10 @@ fn unpack(bucket: &Bucket, backup: &Backup, directory: &Path) -> Result<()> {
 pub(crate) fn advice(backup: &Backup) -> String {
     let name = &backup.name;
     match backup.method {
-        Method::Dump => {
-            format!("{name} is a dump. Give --host with an empty server, instead of --data-dir.")
-        }
+        Method::Dump | Method::Clone => format!(
+            "{name} is a {}. Give --host with an empty server, instead of --data-dir.",
+            backup.method.as_str()
+        ),
         Method::MariadbBackup => {
             format!(
                 "{name} is a physical backup. Give --data-dir with an empty directory, instead of --host."

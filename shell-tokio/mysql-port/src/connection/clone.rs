@@ -1,0 +1,170 @@
+//! Sends a backup to a server that runs `CLONE INSTANCE FROM` this node.
+
+use std::convert::Infallible;
+use std::pin::pin;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use kingbus_archive_storage::BackupDownload;
+use kingbus_clone::{CloneError, Player, Ticket, Turn, error_packet};
+use kingbus_protocol::packet::Inbound;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+use tracing::{info, warn};
+
+use super::super::client_writer::ClientWriter;
+use super::{CloseReason, Connection};
+
+const COMMAND_BYTES_MAX: usize = 1 << 20;
+
+/// The connection for acknowledgements is idle while the files are copied.
+const IDLE_MAX: Duration = Duration::from_secs(30 * 86_400);
+
+/// A recipient reads nothing while it drops its own data, or syncs a large file.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(3_600);
+
+/// Each clone takes a core for decompression, and about 16 MiB.
+static CLONES: Semaphore = Semaphore::const_new(4);
+
+/// The commands of a recipient.
+struct Commands {
+    input: BytesMut,
+    inbound: Inbound,
+    player: Player,
+}
+
+impl Connection<'_> {
+    /// Takes over the connection after `COM_CLONE`, until it ends.
+    pub(super) async fn serve_clone(
+        &mut self,
+        line: &mut ClientWriter,
+        ticket: Option<Ticket>,
+    ) -> CloseReason {
+        let mut commands = Commands {
+            input: BytesMut::new(),
+            inbound: Inbound::new(COMMAND_BYTES_MAX),
+            player: Player::default(),
+        };
+        // A recipient's other connections never get past this.
+        if let Err(reason) = self.await_play(line, &mut commands).await {
+            return reason;
+        }
+        let Err(CloseReason(text)) = self.play(line, &mut commands, ticket).await;
+        // A recipient that has finished or died does not read it.
+        let _ = send(line, &error_packet(&text)).await;
+        CloseReason(text)
+    }
+
+    async fn play(
+        &mut self,
+        line: &mut ClientWriter,
+        commands: &mut Commands,
+        ticket: Option<Ticket>,
+    ) -> Result<Infallible, CloseReason> {
+        let busy = "this node is already sending four clones. Try again later, or use another node";
+        let _permit = CLONES.try_acquire().map_err(|_| failed(busy))?;
+        let node = self
+            .port
+            .requests
+            .get()
+            .ok_or_else(|| failed("this node is starting"))?;
+        let status = node.current_status().await.map_err(failed)?;
+        let is_wanted = ticket.map(|ticket| move |name: &str| ticket.is_for(name));
+        let found = self.port.feeds.archive.find_clone(&status, is_wanted).await;
+        let (bucket, backup) = found.map_err(failed)?;
+        let mut download = BackupDownload::new(&bucket, &backup).map_err(failed)?;
+        let (name, address, span) = (&backup.name, self.address, self.port.span());
+        span.in_scope(|| info!("{address} started a clone of {name}"));
+        loop {
+            if let Err(reason) = respond(line, &mut commands.player, &mut download).await {
+                span.in_scope(|| {
+                    warn!("the clone of {name} to {address} has failed: {}", reason.0)
+                });
+                return Err(reason);
+            }
+            self.await_play(line, commands).await?;
+        }
+    }
+
+    /// Answers commands until one needs the recording.
+    async fn await_play(
+        &mut self,
+        line: &mut ClientWriter,
+        commands: &mut Commands,
+    ) -> Result<(), CloseReason> {
+        loop {
+            let payload = self.next_command(commands).await?;
+            match commands.player.command(&payload) {
+                Turn::Play => return Ok(()),
+                Turn::Reply(packets) => send(line, &packets).await?,
+                Turn::Close(packets) => {
+                    send(line, &packets).await?;
+                    return Err(failed("the clone has ended"));
+                }
+            }
+        }
+    }
+
+    async fn next_command(&mut self, commands: &mut Commands) -> Result<Bytes, CloseReason> {
+        loop {
+            if let Some(payload) = commands.inbound.feed(&mut commands.input) {
+                return Ok(payload.map_err(failed)?.bytes);
+            }
+            let read = timeout(IDLE_MAX, self.stream.read_buf(&mut commands.input)).await;
+            if read.map_err(|_| failed("idle timeout"))?? == 0 {
+                return Err(failed("the client closed the connection"));
+            }
+        }
+    }
+}
+
+/// Sends the recorded response to one command.
+async fn respond(
+    line: &mut ClientWriter,
+    player: &mut Player,
+    download: &mut BackupDownload<'_>,
+) -> Result<(), CloseReason> {
+    loop {
+        let keep_alive = player.keep_alive();
+        let (packets, is_last) = player.packets().map_err(failed)?;
+        if is_last {
+            // The copy is complete for the recipient only after the checksum at the end has matched.
+            if keep_alive.is_some() && next_block(line, keep_alive, download).await?.is_some() {
+                return Err(failed(CloneError::Malformed));
+            }
+            return send(line, packets).await;
+        }
+        send(line, packets).await?;
+        let block = next_block(line, player.keep_alive(), download).await?;
+        player.read(&block.ok_or_else(|| failed(CloneError::Truncated))?);
+    }
+}
+
+/// Keeps the recipient waiting while the storage is unavailable.
+async fn next_block(
+    line: &mut ClientWriter,
+    keep_alive: Option<Vec<u8>>,
+    download: &mut BackupDownload<'_>,
+) -> Result<Option<Vec<u8>>, CloseReason> {
+    let mut block = pin!(download.next());
+    loop {
+        match timeout(Duration::from_millis(Player::KEEP_ALIVE_MS), &mut block).await {
+            Ok(block) => return block.map_err(failed),
+            Err(_) => send(line, keep_alive.as_deref().unwrap_or_default()).await?,
+        }
+    }
+}
+
+async fn send(line: &mut ClientWriter, packets: &[u8]) -> Result<(), CloseReason> {
+    let write = async {
+        line.stream.write_all(packets).await?;
+        line.stream.flush().await
+    };
+    let written = timeout(WRITE_TIMEOUT, write).await;
+    Ok(written.map_err(|_| failed("the recipient has read nothing for an hour"))??)
+}
+
+fn failed(cause: impl ToString) -> CloseReason {
+    CloseReason(cause.to_string())
+}
