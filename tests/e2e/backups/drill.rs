@@ -57,8 +57,8 @@ fn drill_records_its_result(version: Version) {
 fn slow_known_difference_outlasts_a_partial_drill_and_is_shown_by_a_restore() {
     let stage = Stage::start("drill-partial", Version::Maria11_8, "");
     stage.write(&[
-        "CREATE TABLE shop.sizes (id INT PRIMARY KEY, f FLOAT)",
-        "INSERT INTO shop.sizes VALUES (1, 1.0000001)",
+        "CREATE TABLE shop.sizes (id INT PRIMARY KEY, e ENUM('👍', '👎')) COLLATE utf8mb4_bin",
+        "INSERT INTO shop.sizes VALUES (1, 2)",
     ]);
     stage.back_up_expecting(3, "");
     let run = |line: &str, name| {
@@ -70,6 +70,6 @@ fn slow_known_difference_outlasts_a_partial_drill_and_is_shown_by_a_restore() {
     run("backups drill --tables shop.orders", "second").expect(0, "is not recorded");
     assert_eq!(stage.status()["last_drill"]["result"], "different");
     run("restore --from-backup --through latest --dry-run", "third")
-        .expect(0, "`sizes`.`f`, are rounded")
+        .expect(0, "it has changed shop.sizes.e")
         .expect(0, "in a drill, it differs");
 }

@@ -154,12 +154,14 @@ fn slow_dropped_database_comes_back_with_the_command_that_undo_prints() {
 }
 
 #[test]
-fn slow_rounded_floats_are_no_success() {
+fn slow_changed_numbers_are_no_success() {
     let stage = Stage::start("export-floats", Version::V8_4, "");
     stage.write(&[
-        "CREATE TABLE shop.weights (id INT PRIMARY KEY, kg FLOAT)",
-        "INSERT INTO shop.weights VALUES (1, 1.2345678)",
+        "CREATE TABLE shop.weights (id INT PRIMARY KEY, kg JSON)",
+        "INSERT INTO shop.weights VALUES (1, JSON_ARRAY(9.90))",
     ]);
+    stage.back_up("--accept-inexact *.weights.kg");
+    stage.write(&["INSERT INTO shop.weights VALUES (2, '1')"]);
     let backup = stage.back_up_expecting(3, "");
     for (name, options, code) in [
         ("all", "", 3),
@@ -184,7 +186,7 @@ fn slow_rounded_floats_are_no_success() {
         };
         let resume = format!("--backup {backup}");
         restore(&resume, "").expect(1, "was not loaded from");
-        let first = restore("--from-backup", options).expect(code, "FLOAT");
+        let first = restore("--from-backup", options).expect(code, "shop.weights.kg");
         assert!(first.errors.contains(&format!("with {resume} and without")));
         restore(&resume, &options.replace(".sql", "-again.sql")).expect(code, "Verified");
     }

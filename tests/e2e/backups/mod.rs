@@ -1,5 +1,7 @@
 //! Tests base backups in the archive, and the restores and drills that start from them.
 
+mod awkward;
+mod clone;
 mod create;
 mod drill;
 mod export;
@@ -16,6 +18,11 @@ use kingbus_harness::scratch::Scratch;
 use kingbus_harness::wait;
 use serde_json::Value;
 
+const CLONE_FLAGS: [&str; 2] = [
+    "--performance-schema=ON",
+    "--plugin-load-add=mysql_clone.so",
+];
+
 /// A node with an encrypted archive, whose source has the table `shop.orders`.
 struct Stage {
     cluster: Cluster,
@@ -28,13 +35,17 @@ struct Stage {
 impl Stage {
     /// `settings` are added to the archive's section.
     fn start(name: &str, version: Version, settings: &str) -> Stage {
+        Stage::with_flags(name, version, settings, &[])
+    }
+
+    fn with_flags(name: &str, version: Version, settings: &str, flags: &[&str]) -> Stage {
         let scratch = Scratch::new(name);
         let archive = scratch.directory("archive");
         fs::write(scratch.path().join("key"), "ab".repeat(32)).expect("written");
         let mut cluster = Cluster::prepare(&scratch, 1, false);
         cluster.nodes[0].archive(&(archive_section(&scratch) + settings));
         cluster.bootstrap();
-        let source = Server::start_version(&scratch, "source", version, &[]);
+        let source = Server::start_version(&scratch, "source", version, flags);
         source.run(&["GRANT REFERENCES ON *.* TO repl"]);
         cluster.follow(source.port(), "earliest");
         source.run(&[

@@ -191,13 +191,12 @@ fn slow_dump_checks_its_target_and_tools_and_is_finished_only_by_a_rebuild() {
     operator.run(&rebuild).expect(1, "Nothing was changed");
     source.run(&[
         "DROP VIEW shop.broken",
-        "CREATE TABLE shop.floats (id INT PRIMARY KEY, f FLOAT)",
-        "INSERT INTO shop.floats VALUES (1, 0), (2, 0.1), (3, -123456e20), (4, NULL), (6, 1.0000001)",
+        "CREATE TABLE shop.moods (id INT PRIMARY KEY, e ENUM('👍')) CHARSET utf8mb4",
     ]);
     operator
         .run(&rebuild)
-        .expect(1, "would round the FLOAT values");
-    source.run(&["DELETE FROM shop.floats WHERE id = 6"]);
+        .expect(1, "would change shop.moods.e");
+    source.run(&["DROP TABLE shop.moods"]);
     set.wait_ready(1);
 
     operator.export("KINGBUS_REPLICAS_PASSWORD", "wrong");
