@@ -53,8 +53,8 @@ impl Player {
         self.pending.extend_from_slice(bytes);
     }
 
-    /// Returns the packets to send now, and whether they end the response. They never end between a descriptor
-    /// and its data, so a keep-alive can follow.
+    /// Returns the packets to send now, and whether they end the response. They never end between a
+    /// descriptor and its data, so a keep-alive can follow.
     pub fn packets(&mut self) -> Result<(&[u8], bool), CloneError> {
         let (start, mut is_last) = (self.returned, false);
         while !is_last

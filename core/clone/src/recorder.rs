@@ -33,7 +33,8 @@ pub enum Step {
 
 impl Recorder {
     /// Sets up both sessions, whose donor otherwise hangs up while the storage is unavailable.
-    pub const SESSION: &str = "SET SESSION net_write_timeout = 2592000, net_read_timeout = 2592000, wait_timeout = 2592000";
+    pub const SESSION: &str = "SET SESSION net_write_timeout = 2592000, net_read_timeout = 2592000, \
+        wait_timeout = 2592000";
 
     /// Returns the first payload of the main connection.
     pub fn start() -> Vec<u8> {

@@ -1,8 +1,8 @@
 //! Defines the packets of the clone protocol, as in MySQL's `plugin/clone/include/clone.h` and
 //! `storage/innobase/include/clone0desc.h`.
 //!
-//! After `COM_CLONE`, each payload starts with its type. The plugin's integers are little-endian, and InnoDB's
-//! are big-endian.
+//! After `COM_CLONE`, each payload starts with its type. The plugin's integers are little-endian, and
+//! InnoDB's are big-endian.
 
 use kingbus_base::text::printable;
 use kingbus_protocol::packet::{HEADER_LEN, PACKET_BYTES_MAX, parse_header, write_packet};

@@ -184,8 +184,8 @@ impl Session<'_> {
         Ok(self.rows(query)?.into_iter().filter_map(reader).collect())
     }
 
-    /// Returns the statements that disable the scheduled events as replication would. A copy of the source has
-    /// them enabled, and each run would be an errant transaction.
+    /// Returns the statements that disable the scheduled events as replication would. A copy of the source
+    /// has them enabled, and each run would be an errant transaction.
     pub fn statements_to_disable_events(
         &mut self,
         seen: &Observation,

@@ -82,8 +82,8 @@ impl Subject {
         &self.seen.version
     }
 
-    /// Explains why a clone would fail or be incomplete. By default, it must also be of a release whose clones
-    /// every later patch release accepts.
+    /// Explains why a clone would fail or be incomplete. By default, it must also be of a release whose
+    /// clones every later patch release accepts.
     pub fn clone_obstacle(
         &self,
         world: &mut dyn World,

@@ -261,8 +261,8 @@ pub enum Problem {
     #[error("cannot clone this backup: {0}. Correct that, or use another server.")]
     CannotCloneBackup(String),
     #[error(
-        "now has the copy's accounts, and refuses this one. To continue, run this command again with a --user \
-         and a password that are in the copy."
+        "now has the copy's accounts, and refuses this one. To continue, run this command again with a \
+         --user and a password that are in the copy."
     )]
     AccountReplaced,
     #[error("cannot be dumped: {0}.")]
@@ -273,8 +273,9 @@ pub enum Problem {
     )]
     LongStatement(String),
     #[error(
-        "cannot be loaded from a dump, which would change {0}. Nothing was changed. Use --method clone, restore \
-         a physical backup and run `kingbus replicas attach`, or name those columns in --accept-inexact."
+        "cannot be loaded from a dump, which would change {0}. Nothing was changed. Use --method clone, \
+         restore a physical backup and run `kingbus replicas attach`, or name those columns in \
+         --accept-inexact."
     )]
     Inexact(String),
     #[error("{0}, or add --ignore-settings.")]

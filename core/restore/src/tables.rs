@@ -104,7 +104,8 @@ impl Tables {
     }
 }
 
-/// Names the objects that the binlog has created in the server's databases, and that the server does not have.
+/// Names the objects that the binlog has created in the server's databases, and that the server does not
+/// have.
 pub fn missing_objects(
     server: &mut Server<'_>,
     created: &CreatedObjects,

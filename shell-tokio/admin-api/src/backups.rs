@@ -58,7 +58,8 @@ pub struct CloneLogin {
     pub plugins: BTreeMap<String, String>,
     /// The values that its variables must have.
     pub settings: BTreeMap<String, String>,
-    /// The user for `CLONE INSTANCE FROM`. It can start a clone of this backup for an hour, and do nothing else.
+    /// The user for `CLONE INSTANCE FROM`. It can start a clone of this backup for an hour, and do nothing
+    /// else.
     pub user: String,
     /// That user's password.
     pub password: String,

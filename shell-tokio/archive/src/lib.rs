@@ -161,8 +161,8 @@ impl Archive {
         is_wanted: Option<impl Fn(&str) -> bool>,
     ) -> Result<(Bucket, Arc<Backup>), ArchiveError> {
         let missing = || {
-            let text = "The archive has no such clone backup that is good. See `kingbus backups list`, and take \
-                one with `kingbus backups create --method clone`.";
+            let text = "The archive has no such clone backup that is good. See `kingbus backups list`, and \
+                take one with `kingbus backups create --method clone`.";
             Refusal::new(ErrorCode::NotFound, text)
         };
         let Listing {

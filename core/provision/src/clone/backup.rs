@@ -134,11 +134,13 @@ impl BackupDonor {
             .or_else(|| plugin_conflict(own, &self.plugins))
     }
 
-    /// Plans the first half of a restore. The server then has the backup, and neither replicates nor runs events.
+    /// Plans the first half of a restore. The server then has the backup, and neither replicates nor runs
+    /// events.
     pub fn plan_restore(&self, world: &mut dyn World, server: &Server) -> Result<Plan, Error> {
         let seen = on(world, server).observe()?;
         if !seen.is_on("persisted_globals_load") && seen.release().has_clone() {
-            let reason = "with persisted_globals_load = OFF, it would replicate and run events after its restart";
+            let reason = "with persisted_globals_load = OFF, it would replicate and run events after its \
+                restart";
             return Err(Problem::CannotCloneBackup(reason.to_owned()).of(server));
         }
         // After a failed attempt, the values are still held, and marked.
@@ -167,7 +169,8 @@ impl BackupDonor {
     /// Whether an earlier attempt has cloned a backup, and has stopped before [`release`](Self::release).
     pub fn is_restored(world: &mut dyn World, server: &Server) -> Result<bool, Error> {
         let mut seen = on(world, server).observe()?;
-        // The copy's list of installed plugins has replaced the server's, and the mark is the plugin's variable.
+        // The copy's list of installed plugins has replaced the server's, and the mark is the plugin's
+        // variable.
         if settings::lacks_clone_plugin(&seen) && marker::is_clone_persisted(world, server)? {
             on(world, server).execute(settings::INSTALL_CLONE)?;
             seen = on(world, server).observe()?;

@@ -53,8 +53,8 @@ pub struct LoadSettings {
 
 /// Stands between a dump and the client that loads it.
 ///
-/// It drops the dump's GTIDs, because a server whose load is interrupted must not claim any. It also creates the
-/// tablespaces, and activates the accounts before the views that need their definers.
+/// It drops the dump's GTIDs, because a server whose load is interrupted must not claim any. It also creates
+/// the tablespaces, and activates the accounts before the views that need their definers.
 #[derive(Default)]
 pub struct LoadFilter {
     /// The start of a line or statement that has not been passed on.
@@ -88,8 +88,8 @@ impl LoadSettings {
         "--binary-mode",
     ];
 
-    /// Sets the global variables, before the client connects. With `keeps_account`, the client's account keeps
-    /// its password and its privileges. The session must stay open for [`reset`](Self::reset).
+    /// Sets the global variables, before the client connects. With `keeps_account`, the client's account
+    /// keeps its password and its privileges. The session must stay open for [`reset`](Self::reset).
     pub fn apply(
         session: &mut Session<'_>,
         keeps_account: bool,

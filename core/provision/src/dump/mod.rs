@@ -60,7 +60,8 @@ pub struct Dump {
 }
 
 impl Dump {
-    /// Fails with any reason why the dump of this server would be incomplete. `stored` has the cluster's GTIDs.
+    /// Fails with any reason why the dump of this server would be incomplete. `stored` has the cluster's
+    /// GTIDs.
     pub(crate) fn plan(
         world: &mut dyn World,
         donor: &Server,

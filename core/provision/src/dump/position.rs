@@ -60,7 +60,8 @@ fn mariadb_position(bytes: &[u8]) -> Option<&str> {
 /// Checks the position that a tool reports against the transactions that the server had before. With an older
 /// one, the copy would apply transactions twice.
 ///
-/// MariaDB's tools read the binlog, which has no domain that was last written before the server's own rebuild.
+/// MariaDB's tools read the binlog, which has no domain that was last written before the server's own
+/// rebuild.
 pub fn complete_position(mut reported: GtidSet, earliest: &GtidSet) -> Result<GtidSet, Error> {
     let mut missing = GtidSet::new();
     if earliest.flavor().is_some_and(|flavor| flavor.is_mariadb()) {

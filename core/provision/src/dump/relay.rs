@@ -1,7 +1,7 @@
 //! Stands between a dump tool and its server, so that every version of the tool gets a session of kingbus.
 //!
-//! The tools have no way to override a server's settings, print a `FLOAT` with six digits, and take their lock
-//! whatever is running. Some read the GTIDs only after the rows.
+//! The tools have no way to override a server's settings, print a `FLOAT` with six digits, and take their
+//! lock whatever is running. Some read the GTIDs only after the rows.
 
 use kingbus_base::sql::identifier;
 use kingbus_binlog::gtid::GtidSet;
@@ -99,7 +99,8 @@ impl Relay {
         parts.concat()
     }
 
-    /// Takes a command of the tool, which has read the response to its last one. Returns what to send instead.
+    /// Takes a command of the tool, which has read the response to its last one. Returns what to send
+    /// instead.
     pub fn command(&mut self, io: &mut dyn Io, payload: &[u8]) -> Result<Vec<u8>, Error> {
         if let Stage::Locked = self.stage {
             self.stage = Stage::Positioned(self.read_position(io)?);

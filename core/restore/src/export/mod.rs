@@ -285,7 +285,8 @@ fn split_sequences(
     server: &mut Server<'_>,
     wanted: &[ExportedTable],
 ) -> Result<(Vec<ExportedTable>, Vec<ExportedTable>), RestoreError> {
-    let query = "SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.tables WHERE TABLE_TYPE = 'SEQUENCE'";
+    let query = "SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.tables WHERE TABLE_TYPE = \
+        'SEQUENCE'";
     let sequences = if server.seen.is_mariadb() {
         server.rows(query)?
     } else {

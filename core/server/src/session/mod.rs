@@ -128,7 +128,8 @@ pub enum Output {
     Denied(String),
     /// Ask the node for a dump; its events go through [`Session::frame`].
     Dump(DumpRequest),
-    /// The rest of the connection is the clone protocol, for this ticket's backup or else the newest good one.
+    /// The rest of the connection is the clone protocol, for this ticket's backup or else the newest good
+    /// one.
     Clone(Option<Ticket>),
     /// A request to the node. The next input must be [`Input::NodeReply`].
     Ask(NodeRequest),

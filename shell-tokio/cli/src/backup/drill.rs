@@ -199,8 +199,8 @@ impl DrillArgs {
         let name = &backup.name;
         if !matches!(backup.method, Method::Dump | Method::Clone) && !self.loaded {
             bail!(
-                "{name} is neither a clone nor a dump. Start a server on its data, as `kingbus restore --from-backup` \
-                 explains. Then add --backup {name} --loaded."
+                "{name} is neither a clone nor a dump. Start a server on its data, as `kingbus restore \
+                 --from-backup` explains. Then add --backup {name} --loaded."
             );
         }
         CompareWorld::new(

@@ -169,8 +169,8 @@ impl RebuildArgs {
         let server = &replica.server;
         if self.from_backup {
             let text = format!(
-                "{server} is rebuilt, and replicates. To check its rows, which reads all of the source's, run \
-                 `kingbus replicas compare {server}`."
+                "{server} is rebuilt, and replicates. To check its rows, which reads all of the source's, \
+                 run `kingbus replicas compare {server}`."
             );
             return done(&text, json!({ "errant_files": world.saved }));
         }

@@ -32,8 +32,8 @@ pub(crate) fn say_on_interrupt(text: impl Into<String>) {
     });
 }
 
-/// Makes SIGINT and SIGTERM end [`unless_stopped`], so that the command can clean up. They end the process after a
-/// short time in any case, and then print `text`.
+/// Makes SIGINT and SIGTERM end [`unless_stopped`], so that the command can clean up. They end the process
+/// after a short time in any case, and then print `text`.
 pub(crate) fn stop_on_signal(text: &'static str) {
     std::thread::spawn(move || {
         let signalled = async {

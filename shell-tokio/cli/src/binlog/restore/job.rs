@@ -148,8 +148,8 @@ impl<'a> Job<'a> {
         };
         if events > 0 {
             note(&format!(
-                "Disabled {events} scheduled event(s), as on a replica. If this server becomes the source, run \
-                 ALTER EVENT ... ENABLE for them."
+                "Disabled {events} scheduled event(s), as on a replica. If this server becomes the source, \
+                 run ALTER EVENT ... ENABLE for them."
             ));
         }
         self.settings.is_position_confirmed = true;
@@ -176,8 +176,9 @@ impl<'a> Job<'a> {
         let executed = on(&mut world, server).gtids("gtid_executed")?;
         ensure!(
             executed.contains_set(&backup.gtids) && backup.latest_gtids().contains_set(&executed),
-            "The server has a clone, but not the GTIDs of {}. If an earlier attempt chose another backup, name \
-             that with --backup. Otherwise a client has written to it: start again with an empty server.",
+            "The server has a clone, but not the GTIDs of {}. If an earlier attempt chose another backup, \
+             name that with --backup. Otherwise a client has written to it: start again with an empty \
+             server.",
             backup.name
         );
         self.executed = executed;
@@ -202,8 +203,8 @@ impl<'a> Job<'a> {
                 .and_then(|()| Ok(load.finish(&backup.gtids)?));
             loaded.map_err(|error| {
                 error.context(
-                    "The load is incomplete. Start again with an empty server. A corrupt backup is not chosen \
-                     again, and --backup selects another",
+                    "The load is incomplete. Start again with an empty server. A corrupt backup is not \
+                     chosen again, and --backup selects another",
                 )
             })
         })
@@ -286,8 +287,8 @@ impl<'a> Job<'a> {
         Ok(tables.check(&expected))
     }
 
-    /// Names the triggers, routines, views and events that the operator's own backup has left out, as far as the
-    /// binlog shows them. A backup of kingbus has them all.
+    /// Names the triggers, routines, views and events that the operator's own backup has left out, as far as
+    /// the binlog shows them. A backup of kingbus has them all.
     pub(super) fn missing_objects(&self) -> Result<Option<String>> {
         if self.backup.is_some() {
             return Ok(None);

@@ -268,8 +268,8 @@ impl RestoreArgs {
                 .filter(|_| job.backup.is_none())
             {
                 text += &format!(
-                    "\nIf the server was loaded from your own dump, the FLOAT values in {table} have only six \
-                     digits."
+                    "\nIf the server was loaded from your own dump, the FLOAT values in {table} have only \
+                     six digits."
                 );
             }
             changed = changed.filter(|_| exported.may_be_inexact);
