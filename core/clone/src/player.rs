@@ -1,7 +1,8 @@
 //! Plays the donor from a recording, on one connection of a recipient.
 
 use crate::wire::{
-    ACK, COMPLETE, CloneError, EXECUTE, EXIT, INIT, Response, acknowledged, error_packet, packet,
+    ACK, COLLATION, COMPLETE, CloneError, EXECUTE, EXIT, INIT, Response, acknowledged,
+    error_packet, packet,
 };
 
 /// Decides what a recipient gets of a recording.
@@ -72,8 +73,26 @@ impl Player {
         Ok((&self.pending[start..self.returned], is_last))
     }
 
-    /// Returns a packet that keeps the recipient waiting. There is none before the copy starts.
-    pub fn keep_alive(&self) -> Option<Vec<u8>> {
-        Some(packet(&acknowledged(self.last_state.as_ref()?)))
+    /// Whether the current response is the copy, which ends the recording.
+    pub fn is_copying(&self) -> bool {
+        self.played == 2
+    }
+
+    /// Returns a packet that keeps the recipient waiting, and has no other effect. It is empty for the moment
+    /// between the start of the copy and its first state.
+    pub fn keep_alive(&self) -> Vec<u8> {
+        const BINARY: &[u8] = b"binary";
+        match &self.last_state {
+            Some(state) => packet(&acknowledged(state)),
+            None if self.is_copying() => Vec::new(),
+            None => packet(
+                &[
+                    &[COLLATION][..],
+                    &(BINARY.len() as u32).to_le_bytes(),
+                    BINARY,
+                ]
+                .concat(),
+            ),
+        }
     }
 }

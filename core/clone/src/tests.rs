@@ -83,7 +83,7 @@ fn recipient_gets_the_recording_and_can_be_kept_waiting_anywhere() {
                 }
                 player.read(parts.next().expect("the recording is whole"));
             }
-            assert_eq!(player.keep_alive().is_some(), command == EXECUTE);
+            assert!(!player.keep_alive().is_empty());
         }
         assert_eq!(sent, recording);
         assert!(matches!(player.command(&[EXECUTE]), Turn::Close(_)));

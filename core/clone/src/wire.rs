@@ -20,6 +20,7 @@ pub const EXIT_COMMAND: [u8; 1] = [EXIT];
 
 pub(crate) const LOCATORS: u8 = 1;
 pub(crate) const DESCRIPTOR: u8 = 2;
+pub(crate) const COLLATION: u8 = 6;
 pub(crate) const COMPLETE: u8 = 99;
 const ERROR: u8 = 100;
 const SERVER_ERROR: u8 = 0xff;

@@ -18,6 +18,9 @@ const VIEWS: &str =
 const VERSIONED: &str = "SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.tables \
     WHERE TABLE_TYPE = 'SYSTEM VERSIONED'";
 
+/// The errors for a missing database, column and table.
+const DROPPED: [u16; 3] = [1049, 1054, 1146];
+
 /// A message names this many columns.
 const NAMES_MAX: usize = 10;
 
@@ -61,7 +64,7 @@ impl Session<'_> {
             }
             let reason = if row[3] != "json" {
                 Inexactness::Members
-            } else if self.value(&changed_document(&name))?.is_some() {
+            } else if self.has_changed_document(&name)? {
                 Inexactness::Json
             } else {
                 continue;
@@ -81,6 +84,15 @@ impl Session<'_> {
             }
         }
         Ok(found)
+    }
+
+    /// A column that cannot be read counts as inexact, unless it has been dropped.
+    fn has_changed_document(&mut self, name: &[String; 3]) -> Result<bool, SessionError> {
+        match self.value(&changed_document(name)) {
+            Ok(found) => Ok(found.is_some()),
+            Err(SessionError::Rejected { code, .. }) => Ok(!DROPPED.contains(&code)),
+            Err(error) => Err(error),
+        }
     }
 }
 

@@ -242,6 +242,7 @@ mod tests {
             assert!(listed().await.finished()[0].corruption.is_some());
             assert!(upload.commit(&backup).await.is_err());
 
+            std::fs::write(directory.path().join("b.00000003.piece#1"), "killed").expect("written");
             upload.abort().await;
             assert_eq!(directory.path().read_dir().expect("it exists").count(), 0);
         }

@@ -236,3 +236,61 @@ impl fmt::Debug for RetryingStore {
         fmt::Display::fmt(self, f)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::io::{BufRead as _, BufReader, Write as _};
+    use std::net::TcpListener;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn request_outlasts_an_outage_and_its_token() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let file = directory.path().join("credentials");
+        let write = |file: &std::path::Path, token: &str| {
+            let text =
+                format!("AWS_ACCESS_KEY_ID=a\nAWS_SECRET_ACCESS_KEY=b\nAWS_SESSION_TOKEN={token}");
+            std::fs::write(file, text).expect("written");
+        };
+        write(&file, "first");
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let settings = Arc::new(Archive {
+            endpoint: Some(format!(
+                "http://{}",
+                listener.local_addr().expect("an address")
+            )),
+            credentials_file: Some(file.clone()),
+            ..Archive::at("s3://b").expect("a URL")
+        });
+        std::thread::spawn(move || {
+            for (nth, mut client) in listener.incoming().flatten().enumerate() {
+                let (mut reader, mut head) = (BufReader::new(&client), String::new());
+                while reader.read_line(&mut head).is_ok_and(|len| len > 2) {}
+                // The client's own retries end sooner.
+                let status = if nth < 7 {
+                    503
+                } else if head.contains("first") {
+                    write(&file, "second");
+                    403
+                } else if head.contains("missing") {
+                    404
+                } else {
+                    200
+                };
+                let _ = write!(
+                    client,
+                    "HTTP/1.1 {status} X\r\netag: e\r\nconnection: close\r\ncontent-length: 0\r\n\r\n"
+                );
+            }
+        });
+        let store = RetryingStore::open(&settings, RequestKind::Others).expect("opened");
+        let store = store.expect("it is a bucket");
+        store.head(&"piece".into()).await.expect("it is there");
+        let missing = store.head(&"missing".into()).await;
+        assert!(
+            matches!(missing, Err(Error::NotFound { .. })),
+            "{missing:?}"
+        );
+    }
+}

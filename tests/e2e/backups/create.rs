@@ -22,10 +22,6 @@ fn backup_exists_only_if_it_is_whole_and_fits_the_binlog() {
             "; case $* in *--version*) ;; *) exit 2 ;; esac",
             "mysqldump has failed",
         ),
-        (
-            "| sed '/GTID_PURGED=/s/:1-[0-9]*/:1/'",
-            "which the server had before",
-        ),
     ] {
         operator.wrap_tool("mysqldump", fault);
         operator.run(&create).expect(1, reason);

@@ -88,7 +88,7 @@ fn slow_tables_come_back_exactly_after_a_drop_a_truncate_and_a_cascade() {
                 "{restore} --export-tables {tables} --output all.sql"
             ))
             .expect(0, "shop.orders_old with 2 row(s)")
-            .expect(0, "If the server was loaded from a dump");
+            .expect(0, "If the server was loaded from your own dump");
         let file = operator.directory().join("all.sql");
         source.run_file(&file);
         source.run(&[

@@ -4,6 +4,7 @@ mod awkward;
 mod clone;
 mod create;
 mod drill;
+mod exactness;
 mod export;
 mod physical;
 mod restore;

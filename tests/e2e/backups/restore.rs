@@ -92,8 +92,17 @@ fn dropped_table_comes_back(version: Version) {
 }
 
 #[test]
-fn slow_archive_alone_restores_the_server() {
-    let stage = Stage::start("backup-alone", Version::V8_4, "");
+fn slow_archive_alone_restores_a_dump() {
+    archive_alone_restores_the_server(&[]);
+}
+
+#[test]
+fn slow_archive_alone_restores_a_clone() {
+    archive_alone_restores_the_server(&super::CLONE_FLAGS);
+}
+
+fn archive_alone_restores_the_server(flags: &[&str]) {
+    let stage = Stage::with_flags("backup-alone", Version::V8_4, "", flags);
     stage.back_up("");
     for item in ["rice", "salt"] {
         let insert = format!("INSERT INTO shop.orders (item) VALUES ('{item}')");
@@ -101,7 +110,12 @@ fn slow_archive_alone_restores_the_server() {
     }
     stage.wait_archived();
     let expected = (orders(&stage.source), stage.source.executed());
-    let server = stage.empty_server("restored");
+    let mut server = kingbus_harness::mysqld::Server::start_version(
+        &stage.scratch,
+        "restored",
+        Version::V8_4,
+        flags,
+    );
     let Stage {
         cluster,
         source,
@@ -123,7 +137,7 @@ fn slow_archive_alone_restores_the_server() {
     operator.run(&restore).expect(1, "Access denied");
     operator.export("KINGBUS_RESTORE_PASSWORD", "");
     operator
-        .run(&restore)
+        .run_supervising(&restore, &mut server)
         .expect(0, "1 table(s) have the columns");
     assert_eq!((orders(&server), server.executed()), expected);
 }

@@ -77,10 +77,7 @@ fn diverged_candidate_is_rebuilt(version: Version, method: &str) {
     assert!(set.servers[1].is_read_only());
     let event =
         set.servers[1].row("SELECT DEFINER, STATUS = 'ENABLED' FROM information_schema.events");
-    assert_eq!(
-        event,
-        Some(("repl@%".to_owned(), method == "CLONE INSTANCE"))
-    );
+    assert_eq!(event, Some(("repl@%".to_owned(), false)));
 }
 
 #[test]

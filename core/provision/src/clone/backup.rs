@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use kingbus_base::sql::string_without_escapes as quoted;
 use kingbus_clone::RecordedClone;
 use kingbus_log::state::failover_state::Server;
-use kingbus_mysql::{Action, Observation, Threads, on, printable};
+use kingbus_mysql::{Action, Observation, SessionError, Threads, on, printable};
 
 use super::{Copy, Plugins, plan_copy, plugin_conflict, plugins, recipient_obstacle};
 use crate::channel::on_each_channel;
@@ -163,7 +163,14 @@ impl BackupDonor {
     /// Runs that plan.
     pub fn restore(&self, world: &mut dyn World, server: &Server) -> Result<(), Error> {
         on(world, server).lock()?;
-        self.plan_restore(world, server)?.run(world)
+        let result = self.plan_restore(world, server)?.run(world);
+        if let Err(Error::Session(SessionError::Rejected { .. })) = result
+            && BackupDonor::is_restored(world, server) == Ok(false)
+        {
+            // There is no copy to hold. The clone's error is the one to report.
+            let _ = BackupDonor::release(world, server);
+        }
+        result
     }
 
     /// Whether an earlier attempt has cloned a backup, and has stopped before [`release`](Self::release).

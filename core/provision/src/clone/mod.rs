@@ -42,12 +42,14 @@ pub(crate) fn obstacle(
     recipient: &Inspection,
     donor: &Inspection,
 ) -> Result<Option<String>, Error> {
+    if recipient.seen.release().has_clone()
+        && let Some(table) = other_engine_table(world, &donor.server)?
+    {
+        return Ok(Some(format!("a clone would leave {table} empty")));
+    }
     if let Some(obstacle) = recipient_obstacle(&recipient.seen, &donor.seen.version, &donor.server)
     {
         return Ok(Some(obstacle));
-    }
-    if let Some(table) = other_engine_table(world, &donor.server)? {
-        return Ok(Some(format!("a clone would leave {table} empty")));
     }
     let own = plugins(world, &recipient.server, PLUGINS)?;
     Ok(plugin_conflict(

@@ -170,7 +170,7 @@ impl Io for Connection {
     }
 
     fn progress(&mut self, text: &str) {
-        progress::update(text);
+        progress::update_or_log(text);
     }
 }
 

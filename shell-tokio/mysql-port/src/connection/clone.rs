@@ -127,10 +127,11 @@ async fn respond(
 ) -> Result<(), CloseReason> {
     loop {
         let keep_alive = player.keep_alive();
+        let is_copying = player.is_copying();
         let (packets, is_last) = player.packets().map_err(failed)?;
         if is_last {
             // The copy is complete for the recipient only after the checksum at the end has matched.
-            if keep_alive.is_some() && next_block(line, keep_alive, download).await?.is_some() {
+            if is_copying && next_block(line, keep_alive, download).await?.is_some() {
                 return Err(failed(CloneError::Malformed));
             }
             return send(line, packets).await;
@@ -144,14 +145,14 @@ async fn respond(
 /// Keeps the recipient waiting while the storage is unavailable.
 async fn next_block(
     line: &mut ClientWriter,
-    keep_alive: Option<Vec<u8>>,
+    keep_alive: Vec<u8>,
     download: &mut BackupDownload<'_>,
 ) -> Result<Option<Vec<u8>>, CloseReason> {
     let mut block = pin!(download.next());
     loop {
         match timeout(Duration::from_millis(Player::KEEP_ALIVE_MS), &mut block).await {
             Ok(block) => return block.map_err(failed),
-            Err(_) => send(line, keep_alive.as_deref().unwrap_or_default()).await?,
+            Err(_) => send(line, &keep_alive).await?,
         }
     }
 }

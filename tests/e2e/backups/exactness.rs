@@ -1,0 +1,94 @@
+//! Tests that a dump neither changes nor holds up its source, and that a restore names what is not the
+//! source's.
+
+use std::thread;
+
+use kingbus_harness::mysqld::{Server, Version};
+use kingbus_harness::wait;
+use mysql::prelude::Queryable as _;
+
+use super::{Stage, host};
+
+#[test]
+fn slow_dump_waits_for_a_long_query_while_writes_continue() {
+    let stage = Stage::start("backup-long-query", Version::V8_4, "");
+    let mut report = stage.source.connect();
+    let id = report.connection_id();
+    let running = thread::spawn(move || report.query_drop("SELECT SLEEP(600) FROM shop.orders"));
+    let sessions = |condition: &str| {
+        let query =
+            format!("SELECT COUNT(*) FROM information_schema.processlist WHERE {condition}");
+        stage.source.row::<u32>(&query)
+    };
+    wait::until("the query is long", || {
+        sessions(&format!("ID = {id} AND TIME >= 2")).filter(|n| *n == 1)
+    });
+
+    let mut polls = 0;
+    let line = format!("backups create {}", host(&stage.source));
+    let outcome = stage.operator.run_while(&line, || {
+        let is_waiting = |text: String| text.contains("Waiting for a long statement");
+        let errors = std::fs::read_to_string(stage.operator.directory().join("errors"));
+        polls += u32::from(errors.is_ok_and(is_waiting));
+        if (1..10).contains(&polls) {
+            assert_eq!(sessions("STATE = 'Waiting for table flush'"), Some(0));
+            stage
+                .source
+                .run(&["INSERT INTO shop.orders (item) VALUES ('jam')"]);
+        } else if polls == 10 {
+            stage.source.run(&[&format!("KILL {id}")]);
+        }
+    });
+    outcome.expect(0, "Created");
+    assert!(running.join().expect("it has ended").is_err());
+}
+
+#[test]
+fn slow_row_history_is_restored_and_a_memory_table_is_left_closed() {
+    let stage = Stage::start("backup-history", Version::Maria10_11, "");
+    stage.write(&[
+        "CREATE TABLE shop.prices (id INT PRIMARY KEY, price FLOAT) WITH SYSTEM VERSIONING",
+        "INSERT INTO shop.prices VALUES (1, 1.2345678)",
+        "UPDATE shop.prices SET price = 2",
+    ]);
+    stage.back_up("");
+    stage.write(&["CREATE TABLE shop.cache (id INT PRIMARY KEY) ENGINE = MEMORY"]);
+    let server = stage.empty_server("drilled");
+    stage
+        .operator
+        .run(&format!("backups drill {}", host(&server)))
+        .expect(3, "it is a MEMORY table");
+    let versions = "SELECT CONCAT(price + 0e0, ' ', row_start) FROM shop.prices FOR SYSTEM_TIME ALL ORDER BY \
+        1";
+    assert_eq!(
+        server.rows::<String>(versions),
+        stage.source.rows::<String>(versions)
+    );
+}
+
+#[test]
+fn slow_restore_names_another_setting_and_a_missing_routine() {
+    let stage = Stage::start("restore-differences", Version::V5_7, "");
+    stage.write(&["CREATE PROCEDURE shop.close_month() DO 1"]);
+    let dump = stage.scratch.path().join("own.sql");
+    stage.source.back_up(&dump);
+    let flags = ["--lower-case-table-names=1"];
+    let server = Server::start_version(&stage.scratch, "restored", Version::V5_7, &flags);
+    server.run(&["RESET MASTER"]);
+    server.run_file(&dump);
+    server.run(&[
+        "SET sql_log_bin = 0",
+        "DROP PROCEDURE IF EXISTS shop.close_month",
+    ]);
+    stage.write(&["INSERT INTO shop.orders (item) VALUES ('jam')"]);
+
+    let restore = format!("restore {} --through latest", host(&server));
+    stage
+        .operator
+        .run(&restore)
+        .expect(1, "lower_case_table_names = 1");
+    stage
+        .operator
+        .run(&format!("{restore} --ignore-settings"))
+        .expect(3, "procedure shop.close_month");
+}
