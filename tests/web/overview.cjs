@@ -81,6 +81,8 @@ async function topology(ui, show, candidate, replica) {
 
   await show(({ archive }) => (archive.backups[0].caveat = 'a caveat'));
   await ui.sees(ui.card('Backups'), 'May not restore');
+  await show(({ archive }) => (archive.backups[0].inexact = 'JSON numbers'));
+  await ui.sees(ui.card('Backups'), 'Inexact');
   await show(({ archive }) => (archive.last_drill = { result: 'different' }));
   await ui.sees(ui.card('Backups'), 'Drill failed');
 

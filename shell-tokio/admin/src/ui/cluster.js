@@ -302,5 +302,7 @@ export function backupsState({ backups, last_drill: drill }) {
   const usable = backups.filter(({ problem }) => problem === null);
   if (usable.length === 0) return ['warning', 'None usable'];
   if (drill && drill.result !== 'equal') return ['warning', 'Drill failed'];
-  return usable.every(({ caveat }) => caveat !== null) ? ['warning', 'May not restore'] : ['ok', 'Usable'];
+  const sound = usable.filter(({ caveat }) => caveat === null);
+  if (sound.length === 0) return ['warning', 'May not restore'];
+  return sound.every(({ inexact }) => inexact) ? ['warning', 'Inexact'] : ['ok', 'Usable'];
 }

@@ -133,8 +133,9 @@ function backupsPanel({ backups, recovery_window: window }) {
 }
 
 /** @param {Schema<'BackupStatus'>} backup */
-function backupState({ problem, caveat }) {
+function backupState({ problem, inexact, caveat }) {
   if (problem) return badge('critical', `Unusable: ${problem}`);
+  if (inexact) return badge('warning', `Inexact: it has changed ${inexact}`);
   return caveat ? badge('warning', `Usable, but ${caveat}`) : 'Usable';
 }
 
