@@ -102,4 +102,5 @@ fn ticket_names_one_backup_for_an_hour() {
         Ticket::new("backup-1", 2_000_000).password(&[1; 32])
     );
     assert_eq!(Ticket::of_user(b"~admin"), None);
+    assert_eq!(issued.user().len() + 1 + Ticket::STREAM_NAME_MAX, 32);
 }

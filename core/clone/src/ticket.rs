@@ -22,6 +22,9 @@ pub struct Ticket {
 }
 
 impl Ticket {
+    /// `CLONE` takes a user name of up to 32 characters, which ends with `@` and the stream's name.
+    pub const STREAM_NAME_MAX: usize = 19;
+
     pub fn new(backup: &str, unix_s: u64) -> Ticket {
         Ticket {
             backup: crc32c(backup.as_bytes()),
@@ -40,7 +43,6 @@ impl Ticket {
         })
     }
 
-    /// It is short, because MySQL takes 32 characters, which include the stream's name.
     pub fn user(&self) -> String {
         let bytes = [self.backup, self.expires_min]
             .map(u32::to_le_bytes)

@@ -1,7 +1,7 @@
 //! Decides whether and how a server is backed up, and whether the result belongs to the stream.
 
 use kingbus_binlog::gtid::GtidSet;
-use kingbus_clone::RecordedClone;
+use kingbus_clone::{RecordedClone, Ticket};
 use kingbus_log::state::failover_state::Server;
 use kingbus_mysql::{Observation, on, require};
 use kingbus_source::Release;
@@ -89,11 +89,17 @@ impl Subject {
         world: &mut dyn World,
         is_default: bool,
         is_archive_encrypted: bool,
+        stream: Option<&str>,
     ) -> Result<Option<String>, Error> {
         let Subject { server, seen, .. } = self;
         let patch_min = if is_default { 37 } else { 27 };
         let obstacle = if seen.is_mariadb() || seen.release() < Release([8, 0, patch_min]) {
             format!("the server is not MySQL 8.0.{patch_min} or later")
+        } else if stream.is_some_and(|name| name.len() > Ticket::STREAM_NAME_MAX) {
+            format!(
+                "a server can clone only a stream whose name has up to {} characters",
+                Ticket::STREAM_NAME_MAX
+            )
         } else if settings::lacks_clone_plugin(seen) {
             format!(
                 "the server has no clone plugin. To add it, run {}",

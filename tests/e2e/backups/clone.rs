@@ -5,6 +5,7 @@ use std::time::Duration;
 use kingbus_harness::check::{assert_same_data, wait_same_executed};
 use kingbus_harness::load::{self, Load};
 use kingbus_harness::mysqld::{REPL, Server, Version};
+use kingbus_harness::wait;
 use mysql::prelude::Queryable as _;
 
 use super::{CLONE_FLAGS, Stage, host, orders};
@@ -162,4 +163,42 @@ fn slow_clone_that_the_donor_refuses_leaves_no_backup() {
         .run(&format!("backups create {}", host(&stage.source)))
         .expect(1, "max_allowed_packet");
     assert_eq!(stage.backup_objects(), [""; 0]);
+}
+
+#[test]
+fn slow_named_stream_gets_a_clone_only_if_a_server_can_log_in_to_it() {
+    let mut stage = Stage::start("clone-stream", Version::V8_4, "");
+    stage.operator.export("KINGBUS_SOURCE_PASSWORD", REPL);
+    let run = |line: &str| stage.operator.run(line);
+    for (length, method) in [(20, "dump"), (19, "clone")] {
+        let stream = "s".repeat(length);
+        let source = recipient(&stage, &stream, &CLONE_FLAGS);
+        let port = source.port();
+        run(&format!(
+            "streams add {stream} --host 127.0.0.1 --port {port} --user repl"
+        ))
+        .expect(0, "");
+        source.run(&[
+            "CREATE DATABASE shop",
+            "CREATE TABLE shop.orders (id INT PRIMARY KEY, item TEXT)",
+            "INSERT INTO shop.orders VALUES (1, 'jam')",
+            "FLUSH BINARY LOGS",
+        ]);
+        let create = format!("backups create --json --stream {stream} {}", host(&source));
+        let created = wait::until("the stream has an archive", || {
+            Some(run(&create)).filter(|outcome| !outcome.output.contains("no binlog yet"))
+        });
+        assert_eq!(created.expect(0, "Created").json()["method"], method);
+
+        let mut spare = recipient(&stage, &format!("spare{length}"), &[]);
+        let restore = format!(
+            "restore --stream {stream} {} --from-backup --through latest",
+            host(&spare)
+        );
+        stage
+            .operator
+            .run_supervising(&restore, &mut spare)
+            .expect(0, "Verified");
+        assert_eq!(orders(&spare), orders(&source));
+    }
 }

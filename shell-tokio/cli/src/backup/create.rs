@@ -166,7 +166,7 @@ impl CreateArgs {
         };
         let server = server_at(host, self.port)?;
         let subject = Subject::inspect(&mut attempt.world, &server, self.force)?;
-        let mut backup = match attempt.choose_method(&subject, self.method)? {
+        let mut backup = match attempt.choose_method(&subject, self)? {
             MethodArg::Clone => attempt.record_clone(&server, &subject)?,
             MethodArg::Dump => attempt.dump(&subject, self)?,
             MethodArg::MariadbBackup => attempt.physical(&server, &subject)?,
@@ -204,13 +204,14 @@ fn check_archive(client: &Client, bucket: &Bucket) -> Result<()> {
 }
 
 impl Attempt {
-    fn choose_method(&mut self, subject: &Subject, wanted: Option<MethodArg>) -> Result<MethodArg> {
+    fn choose_method(&mut self, subject: &Subject, args: &CreateArgs) -> Result<MethodArg> {
+        let (wanted, stream) = (args.method, args.node.stream.other());
         if let Some(method @ (MethodArg::Dump | MethodArg::MariadbBackup)) = wanted {
             return Ok(method);
         }
         let is_encrypted = !self.bucket.settings().keys.is_empty();
         let mut obstacle =
-            subject.clone_obstacle(&mut self.world, wanted.is_none(), is_encrypted)?;
+            subject.clone_obstacle(&mut self.world, wanted.is_none(), is_encrypted, stream)?;
         if fetch_status(&self.client)?.status.cluster_version < kingbus_clone::CLUSTER_VERSION {
             obstacle.get_or_insert("a clone needs `kingbus upgrade finalize` first".to_owned());
         }
