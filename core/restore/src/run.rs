@@ -214,17 +214,34 @@ impl<'a> Restore<'a> {
         if seen.is_on("log_bin") || !seen.is_mariadb() || !seen.has(Privilege::Process) {
             return Ok(());
         }
-        if !seen.is_on("userstat") {
-            match self.server.set("userstat", "ON") {
-                Ok(()) => self.changed.push(("userstat", "OFF".to_owned())),
-                Err(RestoreError::Session(error)) if error.code() == Some(MISSING_PRIVILEGE) => {
-                    return Ok(());
-                }
-                Err(error) => return Err(error),
-            }
+        if seen.is_on("userstat") || self.change_if_permitted("userstat", "ON")? {
+            self.client_writes = self.server.client_writes()?;
         }
-        self.client_writes = self.server.client_writes()?;
         Ok(())
+    }
+
+    /// Sets a variable until the end of the restore, if the server has it.
+    fn change(&mut self, name: &'static str, value: &str) -> Result<(), RestoreError> {
+        let previous = self.server.seen.variable(name).to_owned();
+        if !previous.is_empty() && previous != value {
+            self.server.set(name, value)?;
+            self.changed.push((name, previous));
+        }
+        Ok(())
+    }
+
+    /// Returns whether the account may set it. Some of MariaDB's variables need `SUPER`.
+    fn change_if_permitted(
+        &mut self,
+        name: &'static str,
+        value: &str,
+    ) -> Result<bool, RestoreError> {
+        match self.change(name, value) {
+            Err(RestoreError::Session(error)) if error.code() == Some(MISSING_PRIVILEGE) => {
+                Ok(false)
+            }
+            result => result.map(|()| true),
+        }
     }
 
     /// Adds patterns to the filter of the stopped channel.
@@ -242,26 +259,18 @@ impl<'a> Restore<'a> {
 
     fn replicate(&mut self, ignored: &[&str]) -> Result<(), RestoreError> {
         self.watch_clients()?;
-        for (name, value) in [
-            ("replica_parallel_type", "LOGICAL_CLOCK".to_owned()),
-            (
-                "replica_parallel_workers",
-                self.settings.workers.to_string(),
-            ),
-            (
-                "replica_pending_jobs_size_max",
-                WORKER_QUEUE_BYTES.to_string(),
-            ),
-            ("log_bin_trust_function_creators", "ON".to_owned()),
-            // The binlog does not say that the source has created a table without it.
-            ("innodb_strict_mode", "OFF".to_owned()),
-        ] {
-            let previous = self.server.seen.variable(name).to_owned();
-            if !previous.is_empty() && previous != value {
-                self.server.set(name, &value)?;
-                self.changed.push((name, previous));
-            }
-        }
+        self.change("replica_parallel_type", "LOGICAL_CLOCK")?;
+        self.change(
+            "replica_parallel_workers",
+            &self.settings.workers.to_string(),
+        )?;
+        self.change(
+            "replica_pending_jobs_size_max",
+            &WORKER_QUEUE_BYTES.to_string(),
+        )?;
+        // These can make the applier reject DDL that the source has accepted, but change no result.
+        self.change_if_permitted("log_bin_trust_function_creators", "ON")?;
+        self.change_if_permitted("innodb_strict_mode", "OFF")?;
         self.server
             .act(&Action::Connect(String::new()), &self.settings.account)?;
         self.ignore(ignored)?;
