@@ -176,7 +176,7 @@ struct Connection<S> {
 impl Pair {
     fn start(version: Version) -> Pair {
         let real = Real::start(version);
-        let model = Model::start(version, &real.tls_version());
+        let model = Model::start(version, real.host_variables());
         let mut pair = Pair {
             model: Connection {
                 subject: model,

@@ -137,7 +137,7 @@ impl Pair {
             &format!("GRANT REPLICATION SLAVE ON *.* TO {REPLICA}"),
             &format!("SET GLOBAL max_connections = {MAX_CONNECTIONS}"),
         ]);
-        let mut model = Model::start(version, "");
+        let mut model = Model::start(version, Vec::new());
         model
             .server
             .create_account(REPLICA, "", &["REPLICATION SLAVE"]);

@@ -107,7 +107,7 @@ fn players(version: Version) -> (Player<Model>, Player<Real>) {
     let real = Real::start(version);
     let store = real.store_account();
     let model = Player::new(
-        Model::start(version, &real.tls_version()),
+        Model::start(version, real.host_variables()),
         version,
         store.clone(),
     );

@@ -26,8 +26,7 @@ pub(crate) struct Model {
 }
 
 impl Model {
-    /// `tls_version` depends on the build of the real server.
-    pub(crate) fn start(version: Version, tls_version: &str) -> Model {
+    pub(crate) fn start(version: Version, host_variables: Vec<(&'static str, String)>) -> Model {
         let series = match version {
             Version::Maria10_11 | Version::Maria11_8 => server::Version::MariaDb,
             Version::V5_7 => server::Version::V5_7,
@@ -36,9 +35,7 @@ impl Model {
             Version::V9_6 | Version::V9_7 => server::Version::V9_7,
         };
         let mut options = Options::new(series, 1);
-        options
-            .variables
-            .push(("tls_version", tls_version.to_owned()));
+        options.variables.extend(host_variables);
         let mut server = Server::new(options);
         server.create_account("app", "", &[]);
         server.create_account(ADMINISTRATOR, "", &["ALL PRIVILEGES"]);

@@ -136,10 +136,12 @@ impl Real {
         stream.peek(&mut [0]).is_err()
     }
 
-    pub(crate) fn tls_version(&self) -> String {
-        self.server
-            .row("SELECT @@GLOBAL.tls_version")
-            .expect("a value")
+    /// Returns the variables that depend on the server's build and on its host.
+    pub(crate) fn host_variables(&self) -> Vec<(&'static str, String)> {
+        Vec::from(["tls_version", "system_time_zone"].map(|name| {
+            let value = self.server.row(&format!("SELECT @@GLOBAL.{name}"));
+            (name, value.expect("a value"))
+        }))
     }
 }
 

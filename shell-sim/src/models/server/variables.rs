@@ -14,7 +14,7 @@ pub(super) const WAIT_POINT: &str = "rpl_semi_sync_source_wait_point";
 pub(super) const WAIT_NO_REPLICA: &str = "rpl_semi_sync_source_wait_no_replica";
 pub(super) const WAIT_COUNT: &str = "rpl_semi_sync_source_wait_for_replica_count";
 
-const DEFAULTS: [(&str, &str); 16] = [
+const DEFAULTS: [(&str, &str); 19] = [
     ("read_only", "OFF"),
     ("super_read_only", "OFF"),
     ("offline_mode", "OFF"),
@@ -31,6 +31,9 @@ const DEFAULTS: [(&str, &str); 16] = [
     ("replica_exec_mode", "STRICT"),
     ("replica_type_conversions", ""),
     ("tls_version", "TLSv1.2,TLSv1.3"),
+    ("lower_case_table_names", "0"),
+    ("system_time_zone", "UTC"),
+    ("time_zone", "SYSTEM"),
 ];
 const DEFAULTS_8: [(&str, &str); 3] = [
     ("binlog_encryption", "OFF"),
