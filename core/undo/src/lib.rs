@@ -81,6 +81,8 @@ pub struct Options {
     pub commits_each_change: bool,
     /// Whether the range is meant to reach the newest transaction of the source.
     pub is_open_ended: bool,
+    /// Whether the result is SQL that someone else runs, perhaps more than once.
+    pub is_script: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -112,6 +114,7 @@ pub enum Obstacle {
     OtherServer,
     ReadOnly,
     Repeats,
+    Reruns,
 }
 
 impl Options {
@@ -121,7 +124,7 @@ impl Options {
 }
 
 impl Obstacle {
-    const NAMES: [(&str, Obstacle); 10] = [
+    const NAMES: [(&str, Obstacle); 11] = [
         ("ddl", Obstacle::Ddl),
         ("statements", Obstacle::Statements),
         ("unreadable", Obstacle::Unreadable),
@@ -132,6 +135,7 @@ impl Obstacle {
         ("other-server", Obstacle::OtherServer),
         ("read-only", Obstacle::ReadOnly),
         ("repeats", Obstacle::Repeats),
+        ("reruns", Obstacle::Reruns),
     ];
 
     fn name(self) -> &'static str {

@@ -31,7 +31,9 @@ fn undo_as(stage: &Stage, user: &str, arguments: &[&str]) -> String {
 }
 
 fn script(stage: &Stage, arguments: &[&str]) -> String {
-    let printed = stage.node().succeeds(&[&["undo"], arguments].concat());
+    let printed = stage
+        .node()
+        .succeeds(&[&["undo", "--ignore=reruns"], arguments].concat());
     printed
         .rsplit_once("\nUndo of")
         .expect("a summary")
@@ -96,7 +98,11 @@ fn slow_script_is_not_run_twice_on_a_table_without_a_key() {
         ("(1, REPEAT('a', 300000))", "DO 0"),
     ] {
         stage.run(&["TRUNCATE d.t", &format!("INSERT INTO d.t VALUES {rows}")]);
-        let script = script(&stage, &[&stage.run(&["DELETE FROM d.t"])]);
+        let mistake = stage.run(&["DELETE FROM d.t"]);
+        stage
+            .node()
+            .refuses(&["undo", &mistake], "add --ignore reruns");
+        let script = script(&stage, &[&mistake]);
         assert!(!run_script(&stage.source, "root", &script).contains("ERROR"));
         stage.source.run(&[change]);
         let restored = rows_of(&stage.source, "t");

@@ -118,6 +118,10 @@ fn heading(obstacle: Obstacle) -> &'static str {
             "Later transactions have already reversed some of these changes. The table has no key, so they \
              would be reversed twice"
         }
+        Obstacle::Reruns => {
+            "A script cannot always tell that it has run before, and would reverse these changes again. Use \
+             --apply, which checks the binlog, or make sure that the script runs only once"
+        }
         // Only the SQL finds these.
         Obstacle::Differences | Obstacle::OtherServer | Obstacle::ReadOnly => obstacle.name(),
     }

@@ -252,6 +252,10 @@ impl Planner {
                 }
                 self.caveats.obstruct(obstacle, case(&text));
             }
+            if options.is_script && !table.has_key() && !options.ignores(Obstacle::Repeats) {
+                self.caveats
+                    .obstruct(Obstacle::Reruns, case("it has no key"));
+            }
             for text in table.warnings(self.gtids.flavor() == Some(Flavor::MariaDb)) {
                 self.caveats.warn(name, text);
             }

@@ -55,6 +55,8 @@ impl Undo {
                     stage.scratch.path().display()
                 ),
             ]);
+        } else {
+            arguments.push("--ignore=reruns".to_owned());
         }
         let on_conflict = ["stop", "skip", "overwrite"][rng.below(3) as usize];
         Undo {

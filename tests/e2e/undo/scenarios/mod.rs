@@ -156,9 +156,10 @@ impl Run<'_> {
         (self.output, is_done) = if self.is_applied {
             apply(self.stage, self.stage.source.port(), &arguments)
         } else {
-            self.stage
-                .node()
-                .command(&[&["undo"], &arguments[..]].concat(), None)
+            self.stage.node().command(
+                &[&["undo", "--ignore=reruns"], &arguments[..]].concat(),
+                None,
+            )
         };
         if self.is_applied || !is_done {
             return is_done;

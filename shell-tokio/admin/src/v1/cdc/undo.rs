@@ -49,6 +49,7 @@ pub(crate) async fn sql(
         exempt_columns: list("exempt_columns", &query.exempt_columns, ',')?,
         commits_each_change: false,
         is_open_ended: query.is_open_ended(),
+        is_script: true,
     };
     let reserve = |bytes| {
         caller

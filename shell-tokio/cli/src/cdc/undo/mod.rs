@@ -71,7 +71,7 @@ pub(crate) struct UndoArgs {
     #[arg(long, value_name = "LIST", value_delimiter = ',', value_parser = ColumnName::from_str)]
     exempt_columns: Vec<ColumnName>,
     /// Go ahead despite these: ddl, statements, unreadable, cascades, triggers, changed-tables, differences,
-    /// other-server, read-only, repeats
+    /// other-server, read-only, repeats, reruns
     #[arg(long, value_name = "LIST", value_delimiter = ',', value_parser = Obstacle::from_str)]
     ignore: Vec<Obstacle>,
     /// The application's time zone, for generated columns, triggers and altered columns [default: the
@@ -228,6 +228,7 @@ impl UndoArgs {
             exempt_columns: self.exempt_columns.clone(),
             commits_each_change: self.server.batch_size.get() == 1,
             is_open_ended: self.query(range).is_open_ended(),
+            is_script: !self.server.apply && !self.server.confirm.is_dry_run(),
         };
         let plan = planner.finish(options, source)?;
         if let Some(mut order) = CascadeOrder::new(&plan) {
