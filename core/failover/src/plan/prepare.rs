@@ -10,7 +10,6 @@ use tracing::debug;
 use super::Planner;
 use super::conditions::{TargetNeed, awaits_tables, latest_gtids, target_need};
 use super::operation::{Outcome, STALL_MS_MAX, Setback, before_hook};
-use super::replication::unblock_applier;
 use crate::hooks::HOOK_TIMEOUT_MS;
 use crate::precautions::busy;
 
@@ -184,11 +183,15 @@ impl Planner<'_> {
             .channels
             .as_ref()
             .is_none_or(|all| all.iter().any(|channel| channel.applier));
-        let mut actions = if may_apply {
-            unblock_applier(seen)
-        } else {
-            Vec::new()
-        };
+        // A dead dump thread of kingbus can still count as a semi-sync replica. The promotion enables
+        // semi-sync again.
+        let is_enabled_later = self.topology().wanted_semi_sync(server).is_some();
+        let may_block = seen.blocks_applier()
+            || is_enabled_later && seen.blocks_without_replica() && !seen.is_writable();
+        let mut actions = Vec::new();
+        if may_apply && may_block {
+            actions.push(Action::DisableSemiSync { persist: true });
+        }
         actions.push(Action::RotateBinlog);
         self.change(server, seen, actions);
         self.state.progress.has_rotated =
