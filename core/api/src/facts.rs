@@ -68,6 +68,25 @@ pub const NATIVE_FOREIGN_KEYS: &str = "innodb_native_foreign_keys";
 /// The variables of MySQL 8.0.14 and of MariaDB. They encrypt only the files: replicas receive clear text.
 pub const ENCRYPTS_BINLOG: [&str; 2] = ["binlog_encryption", "encrypt_binlog"];
 
+/// A server names its system time zone only by an abbreviation, which several zones can share. Its offsets
+/// in January and July are therefore kept among its variables, under this name.
+pub const ZONE_OFFSETS: &str = "system time zone offsets";
+
+/// Returns the query for a row with [`ZONE_OFFSETS`], unless the abbreviation says it all.
+pub fn zone_offsets_query(variables: &BTreeMap<String, String>) -> Option<String> {
+    variables
+        .get("system_time_zone")
+        .filter(|zone| *zone != "UTC")?;
+    let [winter, summer] = ["2025-01-15", "2025-07-15"].map(|day| {
+        format!(
+            "TIME_FORMAT(TIMEDIFF(CONVERT_TZ('{day}', '+00:00', 'SYSTEM'), '{day} 00:00'), '%H:%i')"
+        )
+    });
+    Some(format!(
+        "SELECT '{ZONE_OFFSETS}', CONCAT({winter}, '/', {summer}) LIMIT 1"
+    ))
+}
+
 /// The system variables that are read from the source and reported to clients as the store's own.
 pub const MIRRORED_VARIABLES: &[&str] = &[
     "binlog_format",

@@ -1,5 +1,6 @@
 //! Defines the queries that observe a server, and parses their results.
 
+use kingbus_api::facts::zone_offsets_query;
 use kingbus_base::injected::{Bug, injected};
 use kingbus_binlog::gtid::Uuid;
 use kingbus_source::Reply;
@@ -141,6 +142,7 @@ pub enum Question {
     /// The same for a server without a UUID.
     MariadbIdentity,
     Variables,
+    ZoneOffsets,
     FixClock,
     Status,
     ResetClock,
@@ -187,8 +189,9 @@ impl Question {
     ];
 
     /// The other queries of an observation, in order.
-    pub(crate) const STATE: [Question; 20] = [
+    pub(crate) const STATE: [Question; 21] = [
         Question::Variables,
+        Question::ZoneOffsets,
         Question::Persisted,
         Question::SetAtRuntime,
         Question::Misdated,
@@ -246,6 +249,7 @@ impl Question {
                 "SELECT @@GLOBAL.gtid_binlog_state, BINLOG_GTID_POS('', 4), @@GLOBAL.gtid_slave_pos"
             }
             Question::Variables => VARIABLES,
+            Question::ZoneOffsets => return zone_offsets_query(&seen.variables),
             Question::Settings => SETTINGS,
             Question::RdsRetention => {
                 let is_rds = seen.variable("basedir").contains("/rdsdbbin/")
@@ -432,7 +436,9 @@ impl Question {
                     is_online: None,
                 });
             }
-            Question::Settings | Question::RdsRetention => seen.variables.extend(pairs(rows)?),
+            Question::Settings | Question::RdsRetention | Question::ZoneOffsets => {
+                seen.variables.extend(pairs(rows)?)
+            }
             Question::Status => {
                 seen.status = pairs(rows)?;
                 seen.boot = seen.status.get("uptime")?.parse::<i128>().ok()? as i64;

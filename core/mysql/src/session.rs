@@ -121,6 +121,7 @@ impl Session<'_> {
     pub fn read_settings(&mut self, seen: &mut Observation) -> Result<(), SessionError> {
         let variables = self.execute("SHOW GLOBAL VARIABLES")?;
         self.record(seen, Question::Variables, variables)?;
+        self.ask(seen, Question::ZoneOffsets)?;
         self.ask(seen, Question::Grants)
     }
 

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use kingbus_api::facts::ZONE_OFFSETS;
+
 use crate::printable;
 
 type Variables = BTreeMap<String, String>;
@@ -51,7 +53,11 @@ impl DifferentSetting {
             let is_equal = match setting.name {
                 // The binlog names any other zone.
                 "system_time_zone" => {
-                    source.get("time_zone")? != "SYSTEM" || is_same_zone(of_source, of_copy)
+                    source.get("time_zone")? != "SYSTEM"
+                        || match (offsets(source), offsets(copy)) {
+                            (Some(one), Some(other)) => one == other,
+                            _ => is_same_zone(of_source, of_copy),
+                        }
                 }
                 // 2 differs from 1 only in how names are stored.
                 "lower_case_table_names" => (of_source == "0") == (of_copy == "0"),
@@ -59,8 +65,8 @@ impl DifferentSetting {
             };
             (!is_equal).then(|| DifferentSetting {
                 setting,
-                source: printable(of_source),
-                copy: printable(of_copy),
+                source: setting.describe(source),
+                copy: setting.describe(copy),
             })
         };
         SETTINGS.iter().filter_map(differs).collect()
@@ -71,7 +77,25 @@ impl DifferentSetting {
     }
 }
 
-/// A server shows only its zone's abbreviation, which can be that of another season.
+impl Setting {
+    fn describe(&self, variables: &Variables) -> String {
+        let value = &variables[self.name];
+        printable(&match variables.get(ZONE_OFFSETS) {
+            Some(offsets) if self.name == "system_time_zone" => format!("{value} ({offsets})"),
+            _ => value.clone(),
+        })
+    }
+}
+
+/// They are unknown for a source that refuses the query, or that only an earlier version has seen.
+fn offsets(variables: &Variables) -> Option<&str> {
+    match variables.get("system_time_zone")?.as_str() {
+        "UTC" => Some("00:00/00:00"),
+        _ => variables.get(ZONE_OFFSETS).map(String::as_str),
+    }
+}
+
+/// Compares abbreviations, of which one can be that of another season.
 fn is_same_zone(one: &str, other: &str) -> bool {
     const PAIRS: [[&str; 2]; 4] = [
         ["UTC", "GMT"],

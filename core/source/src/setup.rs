@@ -4,7 +4,10 @@
 use std::str::FromStr;
 use std::sync::Arc;
 
-use kingbus_api::facts::{ENCRYPTS_BINLOG, MIRRORED_VARIABLES, NATIVE_FOREIGN_KEYS, SourceFacts};
+use kingbus_api::facts::{
+    ENCRYPTS_BINLOG, MIRRORED_VARIABLES, NATIVE_FOREIGN_KEYS, SourceFacts, ZONE_OFFSETS,
+    zone_offsets_query,
+};
 use kingbus_binlog::Flavor;
 
 use super::lease::{holder_query, is_unsupported};
@@ -65,6 +68,7 @@ enum Step {
     /// Lifts a global `sql_select_limit` that has cut the list of variables short, on a server that
     /// has refused the session setup.
     LiftLimit,
+    ZoneOffsets,
     /// Identifies a server on which the first query failed.
     Kind,
     /// Counts the source's semi-sync replicas.
@@ -152,6 +156,7 @@ impl Setup {
             Step::Session | Step::ConnectionLimit | Step::IdleTimeout => "the session setup",
             Step::Facts => "the version and GTID query",
             Step::Variables | Step::LiftLimit => "the binlog format query",
+            Step::ZoneOffsets => "the time zone query",
             Step::Kind => "the server type query",
             Step::Lease => "the check of the lease",
             Step::Heartbeat => "the heartbeat setup",
@@ -178,6 +183,7 @@ impl Setup {
                 format!("SHOW GLOBAL VARIABLES WHERE Variable_name IN ('{names}')")
             }
             Step::LiftLimit => format!("SET sql_select_limit = {}", u64::MAX),
+            Step::ZoneOffsets => self.zone_query().expect("the step needs one"),
             Step::SemiSyncClients => "SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync_%_clients'".to_owned(),
             Step::SemiSyncCount(_) => {
                 "SHOW GLOBAL VARIABLES LIKE 'rpl_semi_sync_%_wait_for_%_count'".to_owned()
@@ -208,6 +214,21 @@ impl Setup {
             Step::SemiSync(variable) => format!("SET @{variable} = 1"),
         };
         query(&text)
+    }
+
+    fn zone_query(&self) -> Option<String> {
+        zone_offsets_query(&self.facts.as_ref()?.variables)
+    }
+
+    fn after_variables(&self, settings: &Settings) -> Option<Step> {
+        let is_semi_sync = self
+            .facts
+            .as_ref()
+            .is_some_and(|facts| facts.semi_sync_enabled == Some(true));
+        if is_semi_sync && (self.purpose == Purpose::Queries || settings.looks_for_standby) {
+            return Some(Step::SemiSyncClients);
+        }
+        self.after_queries()
     }
 
     fn after_queries(&self) -> Option<Step> {
@@ -257,15 +278,19 @@ impl Setup {
                         return Err(text.into());
                     }
                 }
-                let is_semi_sync = self
-                    .facts
-                    .as_ref()
-                    .is_some_and(|facts| facts.semi_sync_enabled == Some(true));
-                return Ok(match self.purpose {
-                    Purpose::Queries if is_semi_sync => Some(Step::SemiSyncClients),
-                    _ if is_semi_sync && settings.looks_for_standby => Some(Step::SemiSyncClients),
-                    Purpose::Dump | Purpose::Queries | Purpose::Spare => self.after_queries(),
-                });
+                if self.zone_query().is_some() {
+                    return Ok(Some(Step::ZoneOffsets));
+                }
+                return Ok(self.after_variables(settings));
+            }
+            (Step::ZoneOffsets, answer) => {
+                if let (Answer::Rows(rows), Some(facts)) = (answer, &mut self.facts) {
+                    let offsets = rows
+                        .into_iter()
+                        .filter_map(|row| variable(self.flavor, row));
+                    Arc::make_mut(&mut facts.variables).extend(offsets);
+                }
+                return Ok(self.after_variables(settings));
             }
             (Step::ConnectionLimit, answer) => {
                 spare::check_connection_limit(answer.number())?;
@@ -374,8 +399,8 @@ fn variable(flavor: Flavor, row: Vec<Value>) -> Option<(String, String)> {
         String::from_utf8(name).ok()?,
         String::from_utf8(value).ok()?,
     );
-    let is_wanted =
-        source_variables(flavor).any(|wanted| wanted == name) && value.len() <= VARIABLE_BYTES_MAX;
+    let is_wanted = (name == ZONE_OFFSETS || source_variables(flavor).any(|wanted| wanted == name))
+        && value.len() <= VARIABLE_BYTES_MAX;
     is_wanted.then_some((name, value))
 }
 

@@ -181,6 +181,13 @@ impl Server {
         self.wait_ready();
     }
 
+    /// Restarts the server with this system time zone.
+    pub fn restart_in_zone(&mut self, zone: &str) {
+        self.stop();
+        self.wrapper = vec!["env".to_owned(), format!("TZ={zone}")];
+        self.resume();
+    }
+
     /// Starts the server again if it has exited.
     pub fn resume_if_ended(&mut self) {
         if self
