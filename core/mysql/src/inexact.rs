@@ -1,21 +1,25 @@
 //! Finds the values that SQL text cannot hold, and that a dump or an export therefore changes.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use kingbus_base::sql::identifier;
 
 use crate::{Observation, Session, SessionError, is_user_database, printable};
 
+const COLUMNS: &str =
+    "SELECT TABLE_SCHEMA, TABLE_NAME, COLUMN_NAME FROM information_schema.columns";
+
+const IS_DOCUMENT: &str = "DATA_TYPE = 'json' AND EXTRA NOT LIKE '% GENERATED%'";
+
 /// `SHOW CREATE TABLE` prints a member outside the Basic Multilingual Plane as `?`.
-const CANDIDATES: &str = "SELECT TABLE_SCHEMA, TABLE_NAME, COLUMN_NAME, DATA_TYPE FROM \
-    information_schema.columns WHERE (DATA_TYPE = 'json' AND EXTRA NOT LIKE '% GENERATED%' OR DATA_TYPE IN \
-    ('enum', 'set') AND CHARACTER_SET_NAME IN ('utf8mb4', 'utf16', 'utf16le', 'utf32', 'gb18030') AND \
-    COLUMN_TYPE LIKE '%?%')";
+const HAS_LOST_MEMBER: &str = "DATA_TYPE IN ('enum', 'set') AND CHARACTER_SET_NAME IN ('utf8mb4', 'utf16', \
+    'utf16le', 'utf32', 'gb18030') AND COLUMN_TYPE LIKE '%?%'";
 
 const VIEWS: &str =
     "SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.tables WHERE TABLE_TYPE = 'VIEW'";
 
-const VERSIONED: &str = "SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.tables \
+const VERSIONED: &str = "SELECT TABLE_SCHEMA, TABLE_NAME, 'row_end' FROM information_schema.tables \
     WHERE TABLE_TYPE = 'SYSTEM VERSIONED'";
 
 /// The errors for a missing database, column and table.
@@ -48,73 +52,90 @@ impl Session<'_> {
         &mut self,
         seen: &Observation,
         keeps_history: bool,
-        is_wanted: impl Fn(&str, &str) -> bool,
+        is_wanted: impl Fn(&[String; 3]) -> bool,
+    ) -> Result<Vec<InexactColumn>, SessionError> {
+        let mut found = self.inexact_definitions(seen, keeps_history, &is_wanted)?;
+        let documents = self.columns_where(IS_DOCUMENT)?;
+        found.extend(self.inexact_documents(documents.into_iter().filter(is_wanted))?);
+        Ok(found)
+    }
+
+    /// The part of [`inexact_columns`](Self::inexact_columns) that reads no rows.
+    pub fn inexact_definitions(
+        &mut self,
+        seen: &Observation,
+        keeps_history: bool,
+        is_wanted: impl Fn(&[String; 3]) -> bool,
     ) -> Result<Vec<InexactColumn>, SessionError> {
         let mut found = Vec::new();
-        let of_users = is_user_database("TABLE_SCHEMA");
-        let mut candidates = self.rows(&format!("{CANDIDATES} AND {of_users}"))?;
-        if !candidates.is_empty() {
-            let views = std::collections::BTreeSet::from_iter(self.rows(VIEWS)?);
-            candidates.retain(|row| row.len() == 4 && !views.contains(&row[..2]));
-        }
-        for row in candidates {
-            let name = [0, 1, 2].map(|at| row[at].clone());
-            if !is_wanted(&name[0], &name[1]) {
-                continue;
-            }
-            let reason = if row[3] != "json" {
-                Inexactness::Members
-            } else if self.has_changed_document(&name)? {
-                Inexactness::Json
-            } else {
-                continue;
-            };
+        for name in self.columns_where(HAS_LOST_MEMBER)? {
+            let reason = Inexactness::Members;
             found.push(InexactColumn { name, reason });
         }
         if seen.is_mariadb() && !keeps_history {
-            for row in self.rows(&format!("{VERSIONED} AND {of_users}"))? {
-                if let [database, table] = &row[..]
-                    && is_wanted(database, table)
-                {
-                    found.push(InexactColumn {
-                        name: [database.clone(), table.clone(), "row_end".to_owned()],
-                        reason: Inexactness::History,
-                    });
-                }
+            let of_users = is_user_database("TABLE_SCHEMA");
+            let rows = self.rows(&format!("{VERSIONED} AND {of_users}"))?;
+            for name in rows.into_iter().filter_map(|row| row.try_into().ok()) {
+                let reason = Inexactness::History;
+                found.push(InexactColumn { name, reason });
             }
+        }
+        found.retain(|column| is_wanted(&column.name));
+        Ok(found)
+    }
+
+    /// Reads these JSON columns. One that cannot be read counts as inexact, unless it has been dropped.
+    pub fn inexact_documents(
+        &mut self,
+        columns: impl Iterator<Item = [String; 3]>,
+    ) -> Result<Vec<InexactColumn>, SessionError> {
+        let mut found = Vec::new();
+        for name in columns {
+            let is_inexact = match self.value(&changed_document(&name)) {
+                Ok(row) => row.is_some(),
+                Err(SessionError::Rejected { code, .. }) => !DROPPED.contains(&code),
+                Err(error) => return Err(error),
+            };
+            let reason = Inexactness::Json;
+            found.extend(is_inexact.then_some(InexactColumn { name, reason }));
         }
         Ok(found)
     }
 
-    /// A column that cannot be read counts as inexact, unless it has been dropped.
-    fn has_changed_document(&mut self, name: &[String; 3]) -> Result<bool, SessionError> {
-        match self.value(&changed_document(name)) {
-            Ok(found) => Ok(found.is_some()),
-            Err(SessionError::Rejected { code, .. }) => Ok(!DROPPED.contains(&code)),
-            Err(error) => Err(error),
+    /// Returns columns of the users' tables.
+    fn columns_where(&mut self, condition: &str) -> Result<Vec<[String; 3]>, SessionError> {
+        let of_users = is_user_database("TABLE_SCHEMA");
+        let rows = self.rows(&format!("{COLUMNS} WHERE {condition} AND {of_users}"))?;
+        let mut names = Vec::<[String; 3]>::new();
+        names.extend(rows.into_iter().flat_map(<[String; 3]>::try_from));
+        if !names.is_empty() {
+            let views = BTreeSet::from_iter(self.rows(VIEWS)?);
+            names.retain(|name| !views.contains(&name[..2]));
         }
+        Ok(names)
     }
 }
 
 /// A number can keep its value and change its text, and a time the reverse.
 fn changed_document(name: &[String; 3]) -> String {
     let [database, table, column] = name.each_ref().map(|part| identifier(part));
-    let text = format!("CAST({column} AS CHAR)");
+    let text = format!("CAST({column} AS CHAR CHARACTER SET utf8mb4)");
     let parsed = format!("CAST({text} AS JSON)");
     format!(
         "SELECT 1 FROM {database}.{table} WHERE {parsed} <> {column} OR \
-         CAST(CAST({parsed} AS CHAR) AS BINARY) <> CAST({text} AS BINARY) LIMIT 1"
+         CAST(CAST({parsed} AS CHAR CHARACTER SET utf8mb4) AS BINARY) <> CAST({text} AS BINARY) LIMIT 1"
     )
 }
 
 impl InexactColumn {
-    /// Whether one of these patterns names it. Each is `DATABASE.TABLE.COLUMN`, in which a part may be `*`.
-    pub fn is_among(&self, patterns: &[String]) -> bool {
+    /// Whether one of these patterns names a column. Each is `DATABASE.TABLE.COLUMN`, in which a part may be
+    /// `*`.
+    pub fn is_among(name: &[String; 3], patterns: &[String]) -> bool {
         patterns.iter().any(|pattern| {
             let parts = Vec::from_iter(pattern.trim().split('.'));
             let matches = |(part, name): (&&str, &String)| *part == "*" || part == name;
-            pattern.trim() == self.name.join(".")
-                || parts.len() == 3 && parts.iter().zip(&self.name).all(matches)
+            pattern.trim() == name.join(".")
+                || parts.len() == 3 && parts.iter().zip(name).all(matches)
         })
     }
 
@@ -141,10 +162,7 @@ impl fmt::Display for InexactColumn {
 
 #[test]
 fn column_is_accepted_by_its_name_or_by_whole_wildcards() {
-    let column = InexactColumn {
-        name: ["shop", "orders", "doc"].map(str::to_owned),
-        reason: Inexactness::Json,
-    };
+    let name = ["shop", "orders", "doc"].map(str::to_owned);
     for (pattern, is_accepted) in [
         (" shop.orders.doc", true),
         ("*.orders.*", true),
@@ -152,7 +170,7 @@ fn column_is_accepted_by_its_name_or_by_whole_wildcards() {
         ("shop.*.total", false),
     ] {
         assert_eq!(
-            column.is_among(&[pattern.to_owned()]),
+            InexactColumn::is_among(&name, &[pattern.to_owned()]),
             is_accepted,
             "{pattern}"
         );

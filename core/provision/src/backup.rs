@@ -131,9 +131,14 @@ impl Subject {
     }
 
     /// Without `allows_lock`, it refuses to block the writes of a writable server.
-    pub fn plan_dump(&self, world: &mut dyn World, allows_lock: bool) -> Result<Dump, Error> {
+    pub fn plan_dump(
+        &self,
+        world: &mut dyn World,
+        allows_lock: bool,
+        accepted_columns: &[String],
+    ) -> Result<Dump, Error> {
         let stored = world.cluster()?.stored;
-        let dump = Dump::plan(world, &self.server, &self.seen, &stored)?;
+        let dump = Dump::plan(world, &self.server, &self.seen, &stored, accepted_columns)?;
         if let Some(table) = &dump.locked_table
             && self.seen.is_writable()
             && !allows_lock

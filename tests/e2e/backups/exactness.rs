@@ -92,3 +92,43 @@ fn slow_restore_names_another_setting_and_a_missing_routine() {
         .run(&format!("{restore} --ignore-settings"))
         .expect(3, "procedure shop.close_month");
 }
+
+#[test]
+fn slow_value_that_is_deleted_during_the_dump_still_makes_it_inexact() {
+    let stage = Stage::start("backup-deleted-json", Version::V8_4, "");
+    stage.write(&[
+        "CREATE TABLE shop.`a``b` (id INT PRIMARY KEY, kg JSON)",
+        "INSERT INTO shop.`a``b` VALUES (1, JSON_ARRAY(9.90))",
+    ]);
+    let port = stage.source.port();
+    let delete = format!(
+        "|| exit; case \"$*\" in *--all-databases*) mysql --no-defaults -uroot -h127.0.0.1 -P{port} -e \
+         'DELETE FROM shop.`a``b`'; esac"
+    );
+    stage.operator.wrap_tool("mysqldump", &delete);
+    stage
+        .operator
+        .run(&format!("backups create {}", host(&stage.source)))
+        .expect(3, "shop.a`b.kg (numbers or times in JSON)");
+    assert_eq!(
+        stage.source.row("SELECT COUNT(*) FROM shop.`a``b`"),
+        Some(0)
+    );
+}
+
+#[test]
+fn slow_time_zones_with_one_abbreviation_differ() {
+    for version in [Version::V8_4, Version::Maria10_11] {
+        let mut stage = Stage::start("restore-zones", version, "");
+        stage.source.restart_in_zone("CST-8");
+        stage.write(&["INSERT INTO shop.orders (item) VALUES ('jam')"]);
+        stage.back_up("");
+        let mut server = stage.empty_server("restored");
+        let restore = format!("restore {} --from-backup --through latest", host(&server));
+        server.restart_in_zone("CST6");
+        let refusal = "CST (-06:00/-06:00), and the source CST (08:00/08:00)";
+        stage.operator.run(&restore).expect(1, refusal);
+        server.restart_in_zone("HKT-8");
+        stage.operator.run(&restore).expect(0, "Verified");
+    }
+}

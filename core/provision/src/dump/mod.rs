@@ -15,7 +15,7 @@ use kingbus_source::Release;
 
 pub use self::load::{LoadFilter, LoadSettings, position_statement};
 pub use self::position::{DumpScanner, complete_position};
-pub use self::relay::Relay;
+pub use self::relay::{Relay, Relayed};
 use crate::error::{Error, Problem};
 use crate::rebuild::safety;
 use crate::world::World;
@@ -57,6 +57,8 @@ pub struct Dump {
     pub earliest: GtidSet,
     /// A table because of which the dump blocks all writes until it ends.
     pub locked_table: Option<String>,
+    /// Patterns for the columns whose values it may change.
+    pub accepted_columns: Vec<String>,
 }
 
 impl Dump {
@@ -67,6 +69,7 @@ impl Dump {
         donor: &Server,
         seen: &Observation,
         stored: &GtidSet,
+        accepted_columns: &[String],
     ) -> Result<Dump, Error> {
         let refuse = |reason: String| Err(Problem::CannotBeDumped(reason).of(donor));
         let mut privileges = TO_DUMP.to_vec();
@@ -104,15 +107,29 @@ impl Dump {
             options,
             earliest: earliest(seen, stored),
             locked_table,
+            accepted_columns: accepted_columns.to_vec(),
         })
     }
 
-    /// Returns the columns whose values it would change. This can read whole tables.
-    pub fn inexact_columns(&self, world: &mut dyn World) -> Result<Vec<InexactColumn>, Error> {
+    /// Fails if it would change values that are in the tables now. This can read whole tables.
+    pub(crate) fn check_values(
+        &self,
+        world: &mut dyn World,
+        recipient: &Server,
+    ) -> Result<(), Error> {
         let mut session = on(world, &self.donor);
         let seen = session.identify()?;
-        let keeps_history = self.options.contains(&DUMP_HISTORY);
-        Ok(session.inexact_columns(&seen, keeps_history, |_, _| true)?)
+        let is_wanted = |name: &_| self.must_keep(name);
+        let columns = session.inexact_columns(&seen, self.keeps_history(), is_wanted)?;
+        require_exact(&columns, recipient)
+    }
+
+    fn keeps_history(&self) -> bool {
+        self.options.contains(&DUMP_HISTORY)
+    }
+
+    fn must_keep(&self, column: &[String; 3]) -> bool {
+        !InexactColumn::is_among(column, &self.accepted_columns)
     }
 
     /// Returns options that read every definition, but no rows, and take no lock.
@@ -129,6 +146,14 @@ impl Dump {
             .extend((!self.tools.release.flavor().is_mariadb()).then_some("--set-gtid-purged=OFF"));
         options
     }
+}
+
+/// Fails if a dump for this server changes any column.
+pub fn require_exact(columns: &[InexactColumn], recipient: &Server) -> Result<(), Error> {
+    if columns.is_empty() {
+        return Ok(());
+    }
+    Err(Problem::Inexact(InexactColumn::list(columns)).of(recipient))
 }
 
 /// Returns the transactions that any later copy of a server has. MariaDB logs one before it shows it.

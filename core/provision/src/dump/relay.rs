@@ -5,10 +5,10 @@
 
 use kingbus_base::sql::identifier;
 use kingbus_binlog::gtid::GtidSet;
-use kingbus_log::state::failover_state::Server;
-use kingbus_mysql::{Io, Observation, Privilege, on};
+use kingbus_mysql::{InexactColumn, Io, Observation, Privilege, is_user_database, on};
 use kingbus_source::Release;
 
+use super::Dump;
 use crate::error::{Error, Problem};
 
 const COM_QUERY: u8 = 3;
@@ -47,9 +47,18 @@ const UTF8MB4_GENERAL_CI: u8 = 45;
 
 /// The session of one run of the tool.
 pub struct Relay {
-    server: Server,
+    dump: Dump,
     seen: Observation,
     stage: Stage,
+    inexact: Vec<InexactColumn>,
+}
+
+/// What the relay knows of a finished dump.
+pub struct Relayed {
+    /// The transactions in a dump of MySQL. MariaDB's tool needs no lock, and reports them itself.
+    pub gtids: Option<GtidSet>,
+    /// The columns whose values it has changed, and that were not accepted.
+    pub inexact: Vec<InexactColumn>,
 }
 
 enum Stage {
@@ -65,15 +74,18 @@ impl Relay {
     /// The response to the tool's login. Only this user can reach the relay, so it needs no password.
     pub const LOGIN_OK: [u8; 7] = [0, 0, 0, 2, 0, 0, 0];
 
-    pub fn start(io: &mut dyn Io, server: &Server) -> Result<Relay, Error> {
-        let mut session = on(io, server);
+    pub fn start(io: &mut dyn Io, dump: Dump) -> Result<Relay, Error> {
+        let mut session = on(io, &dump.donor);
         let mut seen = session.identify()?;
         session.read_settings(&mut seen)?;
         session.execute(SESSION)?;
+        let inexact = session
+            .inexact_definitions(&seen, dump.keeps_history(), |name| dump.must_keep(name))?;
         Ok(Relay {
-            server: server.clone(),
+            dump,
             seen,
             stage: Stage::Started,
+            inexact,
         })
     }
 
@@ -112,7 +124,7 @@ impl Relay {
         let mut replacement = None;
         if query.starts_with("FLUSH ") && query.contains("TABLES") {
             self.await_long_statements(io)?;
-            on(io, &self.server).execute(SHORT_LOCK_WAIT)?;
+            on(io, &self.dump.donor).execute(SHORT_LOCK_WAIT)?;
             let is_lock = query.ends_with("READ LOCK");
             self.stage = if is_lock {
                 Stage::Locked
@@ -122,7 +134,8 @@ impl Relay {
         } else if query.eq_ignore_ascii_case(TOOLS_GTID_QUERY) && self.gtids().is_some() {
             replacement = Some(OWN_GTID_QUERY.to_owned());
         } else if let Some((list, table, rest)) = parse_rows_query(query) {
-            let columns = on(io, &self.server).rows(&format!("SHOW COLUMNS FROM {table}"))?;
+            let columns = on(io, &self.dump.donor).rows(&format!("SHOW COLUMNS FROM {table}"))?;
+            self.check_documents(io, table, &columns)?;
             replacement = exact_list(list, &columns)
                 .map(|list| format!("{ROWS_QUERY_START}{list} FROM {table}{rest}"));
         }
@@ -133,16 +146,51 @@ impl Relay {
         .concat())
     }
 
-    /// Returns the transactions in a dump of MySQL. MariaDB's tool needs no lock, and reports them itself.
-    pub fn gtids(&self) -> Option<&GtidSet> {
+    pub fn finish(self) -> Relayed {
+        Relayed {
+            gtids: self.gtids().cloned(),
+            inexact: self.inexact,
+        }
+    }
+
+    fn gtids(&self) -> Option<&GtidSet> {
         match &self.stage {
             Stage::Positioned(gtids) if !self.seen.is_mariadb() => Some(gtids),
             Stage::Started | Stage::Flushing | Stage::Locked | Stage::Positioned(_) => None,
         }
     }
 
+    /// Only the tool's own snapshot has the values that are in the dump.
+    fn check_documents(
+        &mut self,
+        io: &mut dyn Io,
+        table: &str,
+        columns: &[Vec<String>],
+    ) -> Result<(), Error> {
+        let documents = Vec::from_iter(columns.iter().filter(|column| {
+            matches!(&column[..], [_, kind, .., extra] if kind == "json" && !extra.contains(" GENERATED"))
+        }));
+        if documents.is_empty() {
+            return Ok(());
+        }
+        let mut session = on(io, &self.dump.donor);
+        let of_users = is_user_database("DATABASE()");
+        let Some(database) =
+            session.value(&format!("SELECT DATABASE() FROM DUAL WHERE {of_users}"))?
+        else {
+            return Ok(());
+        };
+        let table = unquoted(table);
+        let names = documents
+            .iter()
+            .map(|column| [database.clone(), table.clone(), column[0].clone()]);
+        let found = session.inexact_documents(names.filter(|name| self.dump.must_keep(name)))?;
+        self.inexact.extend(found);
+        Ok(())
+    }
+
     fn read_position(&self, io: &mut dyn Io) -> Result<GtidSet, Error> {
-        let mut session = on(io, &self.server);
+        let mut session = on(io, &self.dump.donor);
         if self.seen.is_mariadb() {
             session.execute("SET SESSION lock_wait_timeout = 86400")?;
             return Ok(GtidSet::new());
@@ -160,11 +208,11 @@ impl Relay {
             LONG_THREAD
         };
         let began_ms = io.now_ms();
-        while let Some(id) = on(io, &self.server).value(query)?
-            && on(io, &self.server).value(TABLES_IN_USE)?.is_some()
+        while let Some(id) = on(io, &self.dump.donor).value(query)?
+            && on(io, &self.dump.donor).value(TABLES_IN_USE)?.is_some()
         {
             if io.now_ms() - began_ms > LONG_STATEMENT_MS_MAX {
-                return Err(Problem::LongStatement(id).of(&self.server));
+                return Err(Problem::LongStatement(id).of(&self.dump.donor));
             }
             io.progress(&format!("Waiting for a long statement in session {id}"));
             io.sleep(POLL_MS);
@@ -178,6 +226,13 @@ fn parse_rows_query(query: &str) -> Option<(&str, &str, &str)> {
     let (list, from) = split_unquoted(query.strip_prefix(ROWS_QUERY_START)?, " FROM ")?;
     let table = split_unquoted(from, " ").map_or(from, |(table, _)| table);
     Some((list, table, &from[table.len()..]))
+}
+
+fn unquoted(name: &str) -> String {
+    let inner = name
+        .strip_prefix('`')
+        .and_then(|name| name.strip_suffix('`'));
+    inner.unwrap_or(name).replace("``", "`")
 }
 
 fn split_unquoted<'a>(text: &'a str, separator: &str) -> Option<(&'a str, &'a str)> {

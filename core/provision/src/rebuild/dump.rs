@@ -2,7 +2,7 @@
 
 use kingbus_base::sql::identifier;
 use kingbus_log::state::failover_state::Server;
-use kingbus_mysql::{Action, InexactColumn, on, require};
+use kingbus_mysql::{Action, on, require};
 
 use super::Rebuild;
 use crate::channel::on_each_channel;
@@ -44,7 +44,13 @@ pub(super) fn plan(
             "it runs {own} and the donor {other}, whose accounts are stored differently"
         ))));
     }
-    let dump = Dump::plan(world, &donor.server, &donor.seen, &donor.cluster.stored)?;
+    let dump = Dump::plan(
+        world,
+        &donor.server,
+        &donor.seen,
+        &donor.cluster.stored,
+        &rebuild.accepted_columns,
+    )?;
     if let Some(table) = &dump.locked_table {
         let donor_name = &donor.server;
         if donor.is_source() && rebuild.donor.is_none() {
@@ -79,18 +85,11 @@ pub(super) fn plan(
         "Try the dump tool and the client",
         move |world, server| world.perform(server, &trial),
     );
-    let (checked, accepted) = (dump.clone(), rebuild.accepted_columns.clone());
+    let checked = dump.clone();
     plan.check(
         server,
         "Check that a dump keeps all values",
-        move |world, server| {
-            let mut columns = checked.inexact_columns(world)?;
-            columns.retain(|column| !column.is_among(&accepted));
-            if columns.is_empty() {
-                return Ok(());
-            }
-            Err(Problem::Inexact(InexactColumn::list(&columns)).of(server))
-        },
+        move |world, server| checked.check_values(world, server),
     );
     plan.task(server, title, Task::Load(dump));
     if has_events {

@@ -83,10 +83,10 @@ impl Export {
     pub fn plan(server: &mut Server<'_>, tables: &[ExportedTable]) -> Result<Export, RestoreError> {
         let (sequences, expanded) = split_sequences(server, tables)?;
         let seen = server.seen.clone();
-        let is_wanted = |database: &str, table: &str| {
+        let is_wanted = |[database, table, _]: &[String; 3]| {
             expanded
                 .iter()
-                .any(|one| one.name.0 == database && one.name.1 == table)
+                .any(|one| one.name.0 == *database && one.name.1 == *table)
         };
         let inexact_columns = server.session().inexact_columns(&seen, false, is_wanted)?;
         server.execute(READING)?;

@@ -250,7 +250,7 @@ impl Attempt {
     }
 
     fn dump(&mut self, subject: &Subject, args: &CreateArgs) -> Result<Backup> {
-        let dump = subject.plan_dump(&mut self.world, args.allow_lock)?;
+        let dump = subject.plan_dump(&mut self.world, args.allow_lock, &args.accept_inexact)?;
         let server = &dump.donor;
         if let Some(table) = &dump.locked_table {
             warn(Warning::Advice(format!(
@@ -261,12 +261,10 @@ impl Attempt {
         tool.args(&dump.options);
         let draft = draft(Method::Dump, &dump.tools.dump, Some(subject));
         let stored = self.run(tool, draft, |bytes| dumper.take(bytes));
-        let (mut backup, position) = dumper.finish(stored)?;
+        let (mut backup, position, inexact) = dumper.finish(stored)?;
         // The session has been idle for as long as the dump took.
         self.world.disconnect();
         backup.gtids = check_gtids(&mut self.world, &position)?;
-        let mut inexact = dump.inexact_columns(&mut self.world)?;
-        inexact.retain(|column| !column.is_among(&args.accept_inexact));
         backup.inexact = (!inexact.is_empty()).then(|| InexactColumn::list(&inexact));
         let end = Subject::inspect(&mut self.world, server, subject.differs)?.logged;
         let caveat = match ddl_during_dump(&self.client, &backup.gtids, &end)? {

@@ -12,14 +12,14 @@ use anyhow::{Context as _, Result, anyhow, ensure};
 use bytes::{Bytes, BytesMut};
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::failover_state::Server;
-use kingbus_mysql::on;
+use kingbus_mysql::{InexactColumn, on};
 use kingbus_platform::config::units;
 use kingbus_protocol::packet::{Inbound, write_packet};
 use kingbus_provision::dump::{
-    DumpScanner, LoadSettings, Relay, complete_position, position_statement,
+    DumpScanner, LoadSettings, Relay, Relayed, complete_position, position_statement, require_exact,
 };
 use kingbus_provision::{Dump, SESSION, Tools};
-use kingbus_sql_client::{Options, SqlClient};
+use kingbus_sql_client::SqlClient;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::connections::{Connection, Connections};
@@ -28,12 +28,15 @@ use crate::terminal::progress;
 
 const COMMAND_BYTES_MAX: usize = 16 << 20;
 
+/// The relay's own queries can read a whole table.
+const SCAN_TIMEOUT: Duration = Duration::from_secs(86_400);
+
 /// A run of the dump tool, whose session is relayed by a thread.
 pub(crate) struct Dumper<'a> {
     dump: &'a Dump,
     scanner: DumpScanner,
     socket: String,
-    relay: JoinHandle<Result<Option<GtidSet>>>,
+    relay: JoinHandle<Result<Relayed>>,
     _files: (SecretFiles, File),
 }
 
@@ -81,11 +84,11 @@ impl<'a> Dumper<'a> {
         let options =
             format!("[client]\nprotocol=socket\nsocket={socket}\nuser=kingbus\npassword=\n{ssl}\n");
         let tool = with_options(&dump.tools.dump, &options, &mut files)?;
-        let (settings, donor) = (connections.settings.clone(), dump.donor.clone());
+        let (settings, relayed) = (connections.settings.clone(), dump.clone());
         let relay = std::thread::spawn(move || {
             let (stream, _) = listener.accept()?;
             drop((listener, directory));
-            run_relay(&Connections::new(settings)?, &donor, stream)
+            run_relay(&Connections::new(settings)?, relayed, stream)
         });
         let dumper = Dumper {
             dump,
@@ -102,16 +105,23 @@ impl<'a> Dumper<'a> {
         self.scanner.take(bytes);
     }
 
-    /// Adds the dump's GTIDs to the outcome of a tool that has ended.
-    pub(crate) fn finish<T>(mut self, outcome: Result<T>) -> Result<(T, GtidSet)> {
+    /// Adds the dump's GTIDs and inexact columns to the outcome of a tool that has ended.
+    pub(crate) fn finish<T>(
+        mut self,
+        outcome: Result<T>,
+    ) -> Result<(T, GtidSet, Vec<InexactColumn>)> {
         let (scanner, earliest) = (std::mem::take(&mut self.scanner), &self.dump.earliest);
         let (outcome, relayed) = self.end(outcome)?;
-        let reported = scanner.finish(relayed.as_ref())?;
-        Ok((outcome, complete_position(reported, earliest)?))
+        let reported = scanner.finish(relayed.gtids.as_ref())?;
+        Ok((
+            outcome,
+            complete_position(reported, earliest)?,
+            relayed.inexact,
+        ))
     }
 
     /// If the relay has failed, the tool reports only a lost connection.
-    fn end<T>(self, outcome: Result<T>) -> Result<(T, Option<GtidSet>)> {
+    fn end<T>(self, outcome: Result<T>) -> Result<(T, Relayed)> {
         // This ends the wait for a tool that has never connected.
         drop(UnixStream::connect(&self.socket));
         let relayed = self
@@ -123,13 +133,9 @@ impl<'a> Dumper<'a> {
 }
 
 /// Returns once the tool has disconnected.
-fn run_relay(
-    connections: &Connections,
-    donor: &Server,
-    stream: UnixStream,
-) -> Result<Option<GtidSet>> {
-    let mut server = connections.open(donor, Options::default().timeout, &[] as &[&str])?;
-    let mut relay = Relay::start(&mut server, donor)?;
+fn run_relay(connections: &Connections, dump: Dump, stream: UnixStream) -> Result<Relayed> {
+    let mut server = connections.open(&dump.donor, SCAN_TIMEOUT, &[] as &[&str])?;
+    let mut relay = Relay::start(&mut server, dump)?;
     stream.set_nonblocking(true)?;
     let mut tool = server.run(async |_| {
         anyhow::Ok(ToolSocket {
@@ -148,7 +154,7 @@ fn run_relay(
         let command = relay.command(&mut server, &command)?;
         server.send(&command)?;
     }
-    Ok(relay.gtids().cloned())
+    Ok(relay.finish())
 }
 
 impl ToolSocket {
@@ -216,9 +222,10 @@ pub(super) fn load(connections: &Connections, server: &Server, dump: &Dump) -> R
         dumper.take(bytes);
         loader.write(bytes)
     });
-    let ((), gtids) = dumper
+    let ((), gtids, inexact) = dumper
         .finish(copied)
         .map_err(|error| anyhow!("{error:#}\nCorrect that, and run this command again."))?;
+    require_exact(&inexact, server)?;
     loader.finish(Some(&position_statement(dump.tools.release, &gtids)))
 }
 
