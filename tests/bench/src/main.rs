@@ -73,7 +73,8 @@ struct Arguments {
     /// cdc (or cdc-snapshot, cdc-tables, cdc-sink, cdc-repair, cdc-undo, cdc-apply, cdc-history,
     /// cdc-schema),
     /// application (or application-local, application-distant),
-    /// switchover, backup, compare, streams (or streams-many, streams-backlogs, streams-threads),
+    /// switchover, backup (or backup-few, backup-many), compare,
+    /// streams (or streams-many, streams-backlogs, streams-threads),
     /// simulator or hour, which runs only when it is named;
     /// with --against turn, or of it turn-latency, turn-idle, turn-drain, turn-fanout (each -small or
     /// -large), and for programs that encrypt turn-fanout-tls (also -small or -large).
@@ -104,7 +105,7 @@ struct Arguments {
 }
 
 /// The benchmark parts, in execution order.
-const PARTS: [&str; 53] = [
+const PARTS: [&str; 54] = [
     "limits",
     "small",
     "large",
@@ -136,7 +137,8 @@ const PARTS: [&str; 53] = [
     "archive-transfer",
     "archive-cost",
     "archive-restore",
-    "backup",
+    "backup-few",
+    "backup-many",
     "scrub-writes",
     "scrub-small",
     "scrub-large",
@@ -302,7 +304,8 @@ fn run(part: &str, arguments: &Arguments, figures: &mut Results) {
         "archive-transfer" => archive::transfer(arguments, figures),
         "archive-cost" => archive::cost(arguments, figures),
         "archive-restore" => archive::restore(arguments, figures),
-        "backup" => backup::run(arguments, figures),
+        "backup-few" => backup::run(arguments, "few", figures),
+        "backup-many" => backup::run(arguments, "many", figures),
         "scrub-writes" => scrub::writes(arguments, figures),
         "scrub-small" => scrub::reads(arguments, figures, Size::Small),
         "scrub-large" => scrub::reads(arguments, figures, Size::Large),

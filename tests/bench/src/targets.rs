@@ -44,6 +44,7 @@ pub(crate) fn targets(figures: &Results) -> Vec<Target> {
     all.changes();
     all.cdc();
     all.archive();
+    all.backups();
     all.memory();
     all.targets
 }
@@ -91,6 +92,36 @@ impl Measured<'_> {
             ),
         ] {
             self.at_least(name, self.ratio(figure, beside), Some(wanted));
+        }
+    }
+
+    fn backups(&mut self) {
+        for (size, speedup) in [("few", 7.0), ("many", 10.0)] {
+            let time = |way| format!("copy_{way}_{size}_s");
+            let cpu = |way| format!("backup_{way}_{size}_source_cpu_s");
+            for (other, wanted) in [("dump", speedup), ("myloader", 4.0)] {
+                let name = format!("{} / from a clone", label(&time(other)));
+                self.at_least(
+                    &name,
+                    self.ratio(&time(other), &time("clone")),
+                    Some(wanted),
+                );
+            }
+            for (figure, other, text, wanted) in [
+                (time("replica"), time("native"), "MySQL's own CLONE", 1.5),
+                (cpu("clone"), cpu("piped"), "with mysqldump", 0.4),
+            ] {
+                let name = format!("{} / {text}", label(&figure));
+                self.at_most(&name, self.ratio(&figure, &other), Some(wanted));
+            }
+            for name in [
+                format!("backup_clone_{size}_peak_mib"),
+                format!("copy_clone_{size}_peak_mib"),
+                format!("backup_node_{size}_growth_mib"),
+            ] {
+                let peak = self.figures.find(&name).map(Measurement::max);
+                self.at_most(&name, peak, Some(200.0));
+            }
         }
     }
 

@@ -132,8 +132,14 @@ impl Process {
 
     /// Waits until it ends. Also returns its peak resident set size in bytes, as last seen.
     pub fn finish(&mut self) -> (ExitStatus, u64) {
+        self.finish_while(|| {})
+    }
+
+    /// Like [`finish`](Self::finish), and calls `meanwhile` as it waits.
+    pub fn finish_while(&mut self, mut meanwhile: impl FnMut()) -> (ExitStatus, u64) {
         let mut peak_kib = 0;
         loop {
+            meanwhile();
             peak_kib = self.try_proc_value("status", "VmHWM:").unwrap_or(peak_kib);
             if let Some(status) = self.ended() {
                 return (status, peak_kib * 1024);
