@@ -65,7 +65,8 @@ pub struct SqlClient {
     client: Client,
     stream: Stream,
     address: String,
-    timeout: Duration,
+    /// The limit for each call.
+    pub timeout: Duration,
     /// What has been received and not consumed.
     pub input: BytesMut,
     /// This machine's address on the connection.

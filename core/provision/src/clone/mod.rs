@@ -25,7 +25,7 @@ const NOT_RESTARTED: u16 = 3707;
 
 /// Includes InnoDB's recovery, and the time that an operator needs to start the server.
 const RESTART_S_MAX: u64 = 900;
-const RESTART_POLL_MS: u64 = 250;
+const RESTART_POLL_MS: u64 = 100;
 
 const PLUGINS: &str = "SELECT PLUGIN_NAME, PLUGIN_LIBRARY FROM information_schema.plugins \
     WHERE PLUGIN_STATUS = 'ACTIVE' AND PLUGIN_LIBRARY IS NOT NULL ORDER BY 1";

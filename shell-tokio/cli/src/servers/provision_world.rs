@@ -23,6 +23,7 @@ use kingbus_mysql::{Io, SessionError};
 use kingbus_platform::config::new_source::NewSource;
 use kingbus_provision::{Cluster, Error, Login, SESSION, Task, Tools, World};
 use kingbus_source::{Misconfiguration, Reply};
+use kingbus_sql_client::Options;
 
 use super::connections::{Connection, Connections, lost, now_ms};
 use super::{dump, programs, salvage, server};
@@ -150,24 +151,27 @@ impl ProvisionWorld {
         Ok(server(client.address())?.host)
     }
 
+    /// No other session stays open, because an idle one delays the shutdown after a clone by 2 s.
     fn run_long(&mut self, server: &Server, statement: &str, query: &str) -> Result<Reply> {
-        let mut worker = self.connections.open(server, LONG_TIMEOUT, &[SESSION])?;
-        let observer = self.session(server)?.client();
+        let connections = self.connections.clone();
         let reporting = async {
             loop {
                 tokio::time::sleep(PROGRESS_INTERVAL).await;
-                if let Ok(rows) = observer.rows(query).await {
-                    progress::show(&rows.concat().join(" "));
+                let login = connections.log_in(server, Options::default(), &[SESSION]);
+                if let Ok(mut observer) = login.await {
+                    let rows = observer.rows(query).await;
+                    progress::show(&rows.unwrap_or_default().concat().join(" "));
+                    observer.close().await;
                 }
             }
         };
-        let reply = worker.run(async |client| {
+        let reply = self.session(server)?.run(async |client| {
+            client.timeout = LONG_TIMEOUT;
             tokio::select! {
                 reply = client.query(statement) => reply,
                 never = reporting => never,
             }
         });
-        // It may have been interrupted in the middle of a response.
         self.sessions.remove(server);
         Ok(reply?)
     }

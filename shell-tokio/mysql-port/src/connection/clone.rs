@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use kingbus_archive_storage::BackupDownload;
+use kingbus_archive_storage::{ArchiveError, BackupDownload};
 use kingbus_clone::{CloneError, Player, Ticket, Turn, error_packet};
 use kingbus_protocol::packet::Inbound;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -131,24 +131,40 @@ async fn respond(
         let (packets, is_last) = player.packets().map_err(failed)?;
         if is_last {
             // The copy is complete for the recipient only after the checksum at the end has matched.
-            if is_copying && next_block(line, keep_alive, download).await?.is_some() {
+            if is_copying
+                && await_block(line, keep_alive, download.next())
+                    .await?
+                    .is_some()
+            {
                 return Err(failed(CloneError::Malformed));
             }
             return send(line, packets).await;
         }
-        send(line, packets).await?;
-        let block = next_block(line, player.keep_alive(), download).await?;
+        // The next block is unpacked while these are sent.
+        let mut block = pin!(download.next());
+        let ready = {
+            let mut sending = pin!(send(line, packets));
+            tokio::select! {
+                biased;
+                block = &mut block => sending.await.map(|()| Some(block))?,
+                sent = &mut sending => sent.map(|()| None)?,
+            }
+        };
+        let block = match ready {
+            Some(block) => block.map_err(failed)?,
+            None => await_block(line, player.keep_alive(), block).await?,
+        };
         player.read(&block.ok_or_else(|| failed(CloneError::Truncated))?);
     }
 }
 
 /// Keeps the recipient waiting while the storage is unavailable.
-async fn next_block(
+async fn await_block(
     line: &mut ClientWriter,
     keep_alive: Vec<u8>,
-    download: &mut BackupDownload<'_>,
+    block: impl Future<Output = Result<Option<Vec<u8>>, ArchiveError>>,
 ) -> Result<Option<Vec<u8>>, CloseReason> {
-    let mut block = pin!(download.next());
+    let mut block = pin!(block);
     loop {
         match timeout(Duration::from_millis(Player::KEEP_ALIVE_MS), &mut block).await {
             Ok(block) => return block.map_err(failed),
