@@ -67,7 +67,6 @@ fn survives(version: Version) {
     assert_eq!(load(source, &file), "");
     stage.wait_archived();
     let spare = |name: &str| Server::start_version(&stage.scratch, name, version, &flags(version));
-    let contents = |server: &Server| EXPORTED.map(|table| rows(server, table));
 
     let methods = if has_clone(version) {
         &["dump", "clone"][..]
@@ -104,17 +103,54 @@ fn survives(version: Version) {
             stage.write(&[&format!("DROP TABLE `odd-db`.{copy}")]);
         }
 
-        let mut replica = spare(&format!("replica-{method}"));
-        let line = format!(
-            "replicas rebuild 127.0.0.1:{} --method {method} --yes",
-            replica.port()
-        );
-        operator
-            .run_supervising(&line, &mut replica)
-            .expect(0, "matches the source");
-        let enabled = "SELECT COUNT(*) FROM information_schema.events WHERE STATUS = 'ENABLED'";
-        assert_eq!(replica.row(enabled), Some(0));
+        rebuild(&stage, &format!("--method={method}"), "matches the source");
     }
+    if has_clone(version) {
+        rebuild(&stage, "--from-backup", "is rebuilt, and replicates");
+    }
+    if version.is_mariadb() {
+        survives_mariadb_backup(&stage);
+    }
+}
+
+fn rebuild(stage: &Stage, option: &str, result: &str) {
+    let version = stage.source.version();
+    let name = format!("replica{option}").replace('=', "-");
+    let mut replica = Server::start_version(&stage.scratch, &name, version, &flags(version));
+    let line = format!(
+        "replicas rebuild 127.0.0.1:{} {option} --yes",
+        replica.port()
+    );
+    stage
+        .operator
+        .run_supervising(&line, &mut replica)
+        .expect(0, result);
+    assert!(contents(&replica) == contents(&stage.source), "{option}");
+    let enabled = "SELECT COUNT(*) FROM information_schema.events WHERE STATUS = 'ENABLED'";
+    assert_eq!(replica.row(enabled), Some(0));
+}
+
+fn survives_mariadb_backup(stage: &Stage) {
+    let name = stage.back_up("--method mariadb-backup");
+    stage.write(&["UPDATE `odd-db`.keyless SET name = CONCAT(name, '+') WHERE name LIKE 'b%'"]);
+    let directory = stage.scratch.directory("physical");
+    let prepare = format!(
+        "restore --from-backup --through latest --data-dir {}/data",
+        directory.display()
+    );
+    stage.operator.run(&prepare).expect(0, "Prepared");
+    let restored = Server::start_version_on(&directory, "physical", stage.source.version());
+    let drill = format!("backups drill {} --backup {name} --loaded", host(&restored));
+    stage
+        .operator
+        .run(&drill)
+        .expect(0, "restores to the source's rows");
+    restored.run(&["SET GLOBAL time_zone = '+05:30'"]);
+    assert!(contents(&restored) == contents(&stage.source));
+}
+
+fn contents(server: &Server) -> [Vec<String>; 5] {
+    EXPORTED.map(|table| rows(server, table))
 }
 
 /// Returns the errors of a file that is loaded as a user would.

@@ -6,6 +6,7 @@ mod create;
 mod drill;
 mod exactness;
 mod export;
+mod outage;
 mod physical;
 mod restore;
 
@@ -41,10 +42,15 @@ impl Stage {
 
     fn with_flags(name: &str, version: Version, settings: &str, flags: &[&str]) -> Stage {
         let scratch = Scratch::new(name);
+        let section = archive_section(&scratch) + settings;
+        Stage::with_archive(scratch, version, &section, flags)
+    }
+
+    fn with_archive(scratch: Scratch, version: Version, section: &str, flags: &[&str]) -> Stage {
         let archive = scratch.directory("archive");
         fs::write(scratch.path().join("key"), "ab".repeat(32)).expect("written");
         let mut cluster = Cluster::prepare(&scratch, 1, false);
-        cluster.nodes[0].archive(&(archive_section(&scratch) + settings));
+        cluster.nodes[0].archive(section);
         cluster.bootstrap();
         let source = Server::start_version(&scratch, "source", version, flags);
         source.run(&["GRANT REFERENCES ON *.* TO repl"]);
