@@ -297,5 +297,6 @@ async fn status_or_done(requests: &NodeHandle) -> NodeReply {
 
 /// Lists all stored binlog files.
 async fn list(requests: &NodeHandle) -> Result<Vec<ListedFile>, SqlError> {
-    requests.files().await.map_err(|refusal| (0, refusal.text))
+    let files = requests.files().await;
+    Ok(files.map_err(|refusal| (0, refusal.text))?.to_vec())
 }

@@ -1,6 +1,7 @@
 //! Keeps a node's archive listing current, and reports the archive's lag, errors, corruption
 //! and backups.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use kingbus_api::alert::Kind;
@@ -54,7 +55,7 @@ pub(super) async fn refresh_listing(shared: &Shared) {
 /// backlog it does so every second, because they depend on its age and on the rate of commits.
 pub(super) async fn report(shared: &Shared) {
     let (archive, mut monitor) = (shared.archive(), BacklogMonitor::default());
-    let (mut files, mut listed, mut corruption) = (Vec::new(), None, None);
+    let (mut files, mut listed, mut corruption) = (Arc::<Vec<_>>::default(), None, None);
     let mut reported = Vec::new();
     while let Some(status) = shared.node.next_status().await {
         let log = LogState::from(&*status);

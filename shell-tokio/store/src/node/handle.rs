@@ -38,6 +38,7 @@ use tokio::time::{Instant, timeout};
 use tokio_util::task::TaskTracker;
 
 use crate::node::audit::PendingAction;
+use crate::node::files::KnownFiles;
 use crate::node::host::{HostHandle, SharedMap};
 use crate::node::inbox::Inbox;
 use crate::node::journal::Journal;
@@ -49,9 +50,6 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How long a request waits for this node to apply what is committed.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// Maximum number of files in one listing.
-const FILES_MAX: usize = 100_000;
 
 /// The error for a node that has stopped or hangs.
 pub const NODE_UNRESPONSIVE: &str = "the node is not responding";
@@ -104,6 +102,7 @@ pub struct NodeHandle {
     /// The stream's share of the node.
     pub share: watch::Sender<Share>,
     copy_status: Mutex<Option<CopyStatus>>,
+    pub(super) known_files: KnownFiles,
 }
 
 impl NodeHandle {
@@ -126,6 +125,7 @@ impl NodeHandle {
             query_sessions: SharedMap::default(),
             share: watch::Sender::new(Share::MIN),
             copy_status: Mutex::default(),
+            known_files: KnownFiles::default(),
         }
     }
 
@@ -208,32 +208,6 @@ impl NodeHandle {
             Some(Answer::Refused(refusal)) => Err(refusal),
             Some(_) | None => Err(Refusal::unavailable(NODE_UNRESPONSIVE)),
         }
-    }
-
-    /// Lists the stored binlog files. Fails if there are more than 100,000 or the node does not
-    /// respond.
-    pub async fn files(&self) -> Result<Vec<ListedFile>, Refusal> {
-        let mut all = Vec::new();
-        let mut from = Some(Index(0));
-        while let Some(first) = from {
-            let page = self.ask(|token| AdminInput::Files { token, from: first });
-            match page.await {
-                Some(Answer::Files(files, next)) => {
-                    all.extend(files);
-                    from = next;
-                }
-                Some(Answer::Refused(refusal)) => return Err(refusal),
-                Some(_) | None => {
-                    return Err(Refusal::unavailable(NODE_UNRESPONSIVE));
-                }
-            }
-            if all.len() > FILES_MAX {
-                return Err(Refusal::rejected(format!(
-                    "there are more than {FILES_MAX} binlog files"
-                )));
-            }
-        }
-        Ok(all)
     }
 
     /// Resumes or pauses replication from the source.
@@ -512,7 +486,7 @@ impl NodeHandle {
         result
     }
 
-    async fn ask(&self, question: impl FnOnce(u64) -> AdminInput) -> Option<Answer> {
+    pub(super) async fn ask(&self, question: impl FnOnce(u64) -> AdminInput) -> Option<Answer> {
         let token = self.last.fetch_add(1, Ordering::Relaxed);
         let (to, answer) = oneshot::channel();
         self.waiting().insert(token, to);

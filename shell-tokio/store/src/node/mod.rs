@@ -3,6 +3,7 @@
 
 pub mod audit;
 pub mod event_log;
+mod files;
 pub mod handle;
 pub mod host;
 pub mod identity;

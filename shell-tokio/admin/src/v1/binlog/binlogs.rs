@@ -73,7 +73,7 @@ impl From<Located> for Place {
 
 pub(crate) async fn binlogs(port: Port) -> Result<Json<Vec<Binlog>>, Response> {
     let node = port.node().await.map_err(node_refusal)?;
-    let mut all = node.files().await.map_err(node_refusal)?;
+    let mut all = node.files().await.map_err(node_refusal)?.to_vec();
     port.last_commits
         .fill_in(&mut all, port.dumps.archive(), &node)
         .await;

@@ -105,7 +105,12 @@ pub(crate) async fn doctor(
 
 async fn file_names(port: &Port) -> Option<Vec<String>> {
     let files = port.node().await.ok()?.files().await.ok()?;
-    Some(files.into_iter().map(|listed| listed.file.name).collect())
+    Some(
+        files
+            .iter()
+            .map(|listed| listed.file.name.clone())
+            .collect(),
+    )
 }
 
 /// Returns the source's current settings, if it responds quickly.
