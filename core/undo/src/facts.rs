@@ -1,53 +1,85 @@
 //! Asks a server for a table's generated columns, triggers, foreign keys and indexes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use kingbus_api::inspection::{ForeignKey, Index, ReferentialAction, TableFacts};
 use kingbus_cdc::snapshot::Rows;
 use kingbus_rows::sql;
-use kingbus_schema::Name;
+use kingbus_schema::{Name, fold_case};
 
-pub fn statements_for_facts(name: &Name) -> [String; 7] {
+/// Returns the statements for some tables. MySQL 5.7 and MariaDB open all their tables to find the foreign
+/// keys that refer to any, so only one statement asks for those.
+pub fn statements_for_facts(names: &[Name]) -> Vec<String> {
+    let mut statements = vec!["SHOW GRANTS".to_owned(), select_keys(&references(names))];
+    statements.extend(names.iter().flat_map(statements_for_table));
+    statements
+}
+
+fn statements_for_table(name: &Name) -> [String; 5] {
+    let of_constraint = of_table("CONSTRAINT_SCHEMA", "TABLE_NAME", name);
     let of_table = of_table("TABLE_SCHEMA", "TABLE_NAME", name);
-    let foreign_keys = |clauses| {
-        format!(
-            "SELECT k.TABLE_NAME, REFERENCED_COLUMN_NAME, DELETE_RULE, UPDATE_RULE, k.TABLE_SCHEMA, \
-             CONSTRAINT_NAME, COLUMN_NAME, k.REFERENCED_TABLE_SCHEMA, k.REFERENCED_TABLE_NAME {clauses} \
-             ORDER BY ORDINAL_POSITION"
-        )
-    };
+    let parents = foreign_keys_where(&of_table, &of_constraint);
     [
         format!(
             "SELECT COLUMN_NAME, EXTRA, GENERATION_EXPRESSION FROM information_schema.COLUMNS {of_table}"
         ),
         format!("SELECT TRIGGER_NAME, EVENT_MANIPULATION {}", triggers(name)),
-        foreign_keys(references(name)),
-        foreign_keys(format!(
-            "{FOREIGN_KEYS} {of_table} AND REFERENCED_COLUMN_NAME IS NOT NULL"
+        select_keys(&format!(
+            "{parents} WHERE REFERENCED_COLUMN_NAME IS NOT NULL"
         )),
         format!(
             "SELECT INDEX_NAME, NON_UNIQUE, COLUMN_NAME FROM information_schema.STATISTICS {of_table}"
         ),
         format!("SELECT ENGINE, TABLE_TYPE, TABLE_ROWS FROM information_schema.TABLES {of_table}"),
-        "SHOW GRANTS".to_owned(),
     ]
 }
 
-const FOREIGN_KEYS: &str = "FROM information_schema.KEY_COLUMN_USAGE AS k JOIN \
-    information_schema.REFERENTIAL_CONSTRAINTS USING (CONSTRAINT_SCHEMA, CONSTRAINT_NAME, TABLE_NAME)";
+fn select_keys(clauses: &str) -> String {
+    format!(
+        "SELECT TABLE_NAME, REFERENCED_COLUMN_NAME, DELETE_RULE, UPDATE_RULE, TABLE_SCHEMA, CONSTRAINT_NAME, \
+         COLUMN_NAME, REFERENCED_TABLE_SCHEMA, REFERENCED_TABLE_NAME {clauses} ORDER BY ORDINAL_POSITION"
+    )
+}
 
-/// Adds what one account sees.
-pub fn add_facts(facts: &mut TableFacts, name: &Name, replies: [Rows; 7]) {
-    let [columns, triggers, children, parents, indexes, table, grants] = replies;
+/// Returns a FROM clause. The limits keep the server from merging the subqueries, so that it reads each side
+/// once, and joins them by an index.
+fn foreign_keys_where(of_columns: &str, of_constraints: &str) -> String {
+    let all = u64::MAX;
+    format!(
+        "FROM (SELECT * FROM information_schema.KEY_COLUMN_USAGE {of_columns} LIMIT {all}) AS k JOIN (SELECT \
+         CONSTRAINT_SCHEMA, CONSTRAINT_NAME, TABLE_NAME, DELETE_RULE, UPDATE_RULE FROM \
+         information_schema.REFERENTIAL_CONSTRAINTS {of_constraints} LIMIT {all}) AS r USING \
+         (CONSTRAINT_SCHEMA, CONSTRAINT_NAME, TABLE_NAME)"
+    )
+}
+
+/// Adds what one account sees, given the replies to [`statements_for_facts`].
+pub fn add_facts(all: &mut [TableFacts], names: &[Name], replies: Vec<Rows>) {
+    let mut replies = replies.into_iter();
+    let mut next = || replies.next().expect("each statement has a reply");
+    let (grants, references) = (next(), next());
+    let folded = |(database, table): &Name| (fold_case(database), fold_case(table));
+    let mut children = BTreeMap::<Name, Vec<ForeignKey>>::new();
+    for key in foreign_keys(&references) {
+        children.entry(folded(&key.parent)).or_default().push(key);
+    }
+    for (facts, name) in all.iter_mut().zip(names) {
+        let keys = children.get(&folded(name)).into_iter().flatten();
+        facts.foreign_keys.extend(keys.cloned());
+        add_table_facts(facts, name, &grants, std::array::from_fn(|_| next()));
+    }
+}
+
+fn add_table_facts(facts: &mut TableFacts, name: &Name, grants: &Rows, replies: [Rows; 5]) {
+    let [columns, triggers, parents, indexes, table] = replies;
     let objects = [
         "*.*".to_owned(),
         sql::identifier(&name.0) + ".*",
         sql::table(name),
     ];
-    facts.sees_triggers |= is_granted(&grants, "TRIGGER", &objects);
-    facts.sees_foreign_keys |= is_granted(&grants, "REFERENCES", &objects[..1]);
+    facts.sees_triggers |= is_granted(grants, "TRIGGER", &objects);
+    facts.sees_foreign_keys |= is_granted(grants, "REFERENCES", &objects[..1]);
     facts.triggers.extend(triggers);
-    facts.foreign_keys.extend(foreign_keys(&children));
     facts.foreign_keys.extend(foreign_keys(&parents));
     if columns.len() < facts.columns.len() {
         return;
@@ -140,10 +172,19 @@ pub(crate) fn triggers(name: &Name) -> String {
     format!("FROM information_schema.TRIGGERS {of_table}")
 }
 
-/// Returns the FROM and WHERE clauses for the foreign keys that refer to a table.
-pub(crate) fn references(name: &Name) -> String {
-    let of_table = of_table("k.REFERENCED_TABLE_SCHEMA", "k.REFERENCED_TABLE_NAME", name);
-    format!("{FOREIGN_KEYS} {of_table}")
+/// Returns the FROM clause for the foreign keys that refer to some tables. It also has those for other
+/// combinations of their databases and names.
+pub(crate) fn references(names: &[Name]) -> String {
+    let list = |part: fn(&Name) -> &String| {
+        let distinct = BTreeSet::from_iter(names.iter().map(part));
+        Vec::from_iter(distinct.into_iter().map(|text| sql::text(text))).join(", ")
+    };
+    let of_tables = format!("WHERE REFERENCED_TABLE_NAME IN ({})", list(|name| &name.1));
+    let of_columns = format!(
+        "{of_tables} AND REFERENCED_TABLE_SCHEMA IN ({})",
+        list(|name| &name.0)
+    );
+    foreign_keys_where(&of_columns, &of_tables)
 }
 
 /// Returns clauses that have a row unless the session's account is seen to have `TRIGGER` on a table. The
@@ -183,9 +224,10 @@ mod tests {
             ("`my\\_shop`.*", true),
             ("`shop`.*", false),
         ] {
-            let (mut facts, mut replies) = (TableFacts::default(), <[Rows; 7]>::default());
-            replies[6] = vec![vec![format!("GRANT SELECT, TRIGGER ON {object} TO dba")]];
-            add_facts(&mut facts, &("my_shop".to_owned(), "t".to_owned()), replies);
+            let mut facts = TableFacts::default();
+            let grants = vec![vec![format!("GRANT SELECT, TRIGGER ON {object} TO dba")]];
+            let name = ("my_shop".to_owned(), "t".to_owned());
+            add_table_facts(&mut facts, &name, &grants, Default::default());
             assert_eq!(facts.sees_triggers, sees_triggers, "{object}");
         }
     }

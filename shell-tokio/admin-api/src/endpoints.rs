@@ -29,9 +29,7 @@ use crate::cluster::{
     Change, EventsQuery, ExpectedVoters, LeaderTransfer, NewLeader, NewPassword, NewUser,
     NodeStatus, Operation, ReadinessQuery, User,
 };
-use crate::inspection::{
-    HistoryQuery, IndexedTables, RowIndexStatus, TableQuery, TopQuery, UndoQuery,
-};
+use crate::inspection::{HistoryQuery, IndexedTables, RowIndexStatus, TopQuery, UndoQuery};
 use crate::request::{Endpoint, Id, Raw, at};
 use crate::settings::{
     DesiredSettings, ExportedSettings, SectionApplied, SectionChange, SettingsDiff,
@@ -173,4 +171,5 @@ pub const UNSET_ROW_INDEX: Endpoint<(), (), (), Done> = at("DELETE /v1/row-index
 pub const UNDO_SOURCE: Endpoint<(), (), (), UndoSource> = at("GET /v1/undo/source");
 pub const UNDO_CHANGES: Endpoint<(), UndoQuery, (), Raw> = at("GET /v1/undo/changes");
 pub const UNDO_FULL_ROWS: Endpoint<(), UndoQuery, (), Raw> = at("GET /v1/undo/full-rows");
-pub const UNDO_TABLE: Endpoint<(), TableQuery, (), TableFacts> = at("GET /v1/undo/table");
+pub const UNDO_TABLES: Endpoint<(), (), Vec<(String, String)>, Vec<TableFacts>> =
+    at("POST /v1/undo/tables");

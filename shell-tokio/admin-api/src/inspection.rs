@@ -133,14 +133,3 @@ pub struct UndoSql {
     /// The script for the `mysql` client.
     pub sql: String,
 }
-
-/// Query parameters of `GET /v1/undo/table`.
-#[derive(Deserialize, Serialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub struct TableQuery {
-    /// Database name.
-    pub database: String,
-    /// Table name.
-    pub table: String,
-}

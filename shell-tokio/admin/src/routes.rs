@@ -59,7 +59,7 @@ pub(crate) fn internal() -> Vec<Route> {
         declared(endpoints::UNDO_SOURCE, undo::source, ""),
         declared(endpoints::UNDO_CHANGES, undo::changes, ""),
         declared(endpoints::UNDO_FULL_ROWS, undo::full_rows, ""),
-        declared(endpoints::UNDO_TABLE, undo::table, ""),
+        declared(endpoints::UNDO_TABLES, undo::tables, ""),
         declared(endpoints::EXPORT_SETTINGS, settings::export, ""),
         declared(endpoints::DIFF_SETTINGS, settings::diff, ""),
         declared(endpoints::APPLY_SETTINGS, settings::apply, ""),

@@ -201,13 +201,10 @@ impl SqlClient {
         }
     }
 
-    pub async fn rows_of_each<const N: usize>(
-        &mut self,
-        statements: [String; N],
-    ) -> Result<[Rows; N], SqlError> {
-        let mut all = [const { Rows::new() }; N];
-        for (rows, statement) in all.iter_mut().zip(statements) {
-            *rows = self.rows(&statement).await?;
+    pub async fn rows_of_each(&mut self, statements: &[String]) -> Result<Vec<Rows>, SqlError> {
+        let mut all = Vec::new();
+        for statement in statements {
+            all.push(self.rows(statement).await?);
         }
         Ok(all)
     }

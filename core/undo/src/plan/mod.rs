@@ -36,6 +36,9 @@ const GTID_INTERVALS_MAX: usize = 1_000;
 const OMITTED: &str = "left out, because only a tool writes there, or only statements in a database that \
     is not selected. To include such a table, give --tables with it alone.";
 
+/// The facts of this many tables are asked for at a time.
+const FACTS_TABLES_MAX: usize = 1_000;
+
 /// Takes the lines of a scan, and then the facts of its tables.
 #[derive(Debug, Default)]
 pub struct Planner {
@@ -113,23 +116,25 @@ impl Planner {
         })
     }
 
-    /// Returns the next table whose facts are needed: a changed or lost one, or one that a key change
+    /// Returns the next tables whose facts are needed: changed or lost ones, and those that a key change
     /// cascades to.
-    pub fn unknown_table(&self) -> Option<Name> {
+    pub fn unknown_tables(&self) -> Vec<Name> {
         let changed = self.tables.iter().map(|table| &table.logged.name);
         let reached = self
             .tables
             .iter()
             .flat_map(|table| foreign_keys::cascade_of(table, &self.facts));
-        changed
+        let unknown = changed
             .chain(reached.map(|key| &key.child))
             .chain(self.lost.iter().filter(|name| !name.1.is_empty()))
-            .find(|name| !self.facts.contains_key(name))
-            .cloned()
+            .filter(|name| !self.facts.contains_key(name));
+        let distinct = BTreeSet::from_iter(unknown).into_iter();
+        distinct.take(FACTS_TABLES_MAX).cloned().collect()
     }
 
-    pub fn set_facts(&mut self, name: Name, facts: TableFacts) {
-        self.facts.insert(name, facts);
+    pub fn set_facts(&mut self, names: &[Name], facts: Vec<TableFacts>) {
+        assert_eq!(names.len(), facts.len());
+        self.facts.extend(names.iter().cloned().zip(facts));
     }
 
     /// Whether the checks need [`Detail::FullRows`](crate::Detail::FullRows): the inputs of a stored
@@ -154,7 +159,7 @@ impl Planner {
 
     /// Returns the plan, or everything that stands in its way and is not ignored.
     pub fn finish(mut self, options: Options, source: UndoSource) -> Result<Plan, Refusal> {
-        assert_eq!(self.unknown_table(), None);
+        assert!(self.unknown_tables().is_empty());
         let range = self.range()?;
         if let Some(text) = source.stale.as_ref().filter(|_| options.is_open_ended) {
             return Err(Refusal::rejected(format!(

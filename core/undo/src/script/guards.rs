@@ -2,6 +2,7 @@
 //!
 //! The account that runs the undo may see more than kingbus did, and a script may run much later.
 
+use kingbus_api::inspection::ReferentialAction::Restrict;
 use kingbus_binlog::gtid::Gtid;
 use kingbus_rows::sql;
 
@@ -10,6 +11,11 @@ use super::writer::{Writer, join, text};
 use crate::line::Type;
 use crate::plan::table::Table;
 use crate::{Obstacle, Plan, facts, server};
+
+const CASCADES: &str = "('CASCADE', 'SET NULL')";
+
+/// A search for foreign keys takes no further table once it is this long.
+const SEARCH_BYTES_MAX: usize = 512 << 10;
 
 pub(super) fn put(writer: &mut Writer, plan: &Plan) {
     let ignores = |obstacle| plan.options.ignores(obstacle);
@@ -22,12 +28,12 @@ pub(super) fn put(writer: &mut Writer, plan: &Plan) {
             "The server is read-only. Run the undo on the source, or add --ignore read-only",
         );
     }
+    put_foreign_keys(writer, plan);
     for table in plan.tables() {
         let mut guard = Guard { writer, table };
         if !ignores(Obstacle::Triggers) {
             guard.put_triggers();
         }
-        guard.put_foreign_keys(ignores(Obstacle::Cascades));
         guard.put_definition();
         guard.put_new_columns(ignores(Obstacle::Differences));
     }
@@ -56,6 +62,74 @@ pub(super) fn put_repeats(writer: &mut Writer, plan: &Plan) {
             );
         }
     }
+}
+
+/// Fails if the mistake or its undo cascades through a foreign key that the plan does not have. The search
+/// opens all tables of some servers, so each is for many of the plan's.
+fn put_foreign_keys(writer: &mut Writer, plan: &Plan) {
+    let ignores_unlogged = plan.options.ignores(Obstacle::Cascades);
+    let mut tables = plan.tables().peekable();
+    while tables.peek().is_some() {
+        let (mut searched, mut cases) = (Vec::new(), String::new());
+        while let Some(table) = tables.next_if(|_| cases.len() < SEARCH_BYTES_MAX) {
+            let condition = is_unknown_cascade(table, ignores_unlogged);
+            cases += &format!("\n  WHEN {condition} THEN {}", searched.len());
+            searched.push(table);
+        }
+        let names = Vec::from_iter(searched.iter().map(|table| table.usage.logged.name.clone()));
+        writer.set(&format!(
+            "@undo_parent = (SELECT MIN(CASE{cases} END)\n  {} WHERE DELETE_RULE IN {CASCADES} OR \
+             UPDATE_RULE IN {CASCADES})",
+            facts::references(&names)
+        ));
+        for (at, Table { label, .. }) in searched.into_iter().enumerate() {
+            writer.fail_if(
+                &format!("@undo_parent = {at}"),
+                &format!("Changes of {label} cascade through an unknown foreign key; see kingbus undo \
+                    --host"),
+            );
+        }
+    }
+}
+
+fn is_unknown_cascade(table: &Table, ignores_unlogged: bool) -> String {
+    let lost_children =
+        table.usage.deletes > 0 && table.has_unlogged_cascades() && !ignores_unlogged;
+    let deletes = table.usage.inserts > 0 || lost_children;
+    let updated = columns(table, |at| {
+        table.usage.updated[at] || table.replaces && !table.identity.contains(&at)
+    });
+    let (database, name) = &table.usage.logged.name;
+    let mut condition = format!(
+        "REFERENCED_TABLE_SCHEMA = {} AND REFERENCED_TABLE_NAME = {} AND (DELETE_RULE IN {CASCADES} AND \
+         {deletes} OR UPDATE_RULE IN {CASCADES} AND REFERENCED_COLUMN_NAME IN ({updated}))",
+        sql::text(database),
+        sql::text(name)
+    );
+    let known = table
+        .children
+        .iter()
+        .map(|children| &children.reference.key);
+    for key in known.filter(|key| key.on_delete != Restrict || key.on_update != Restrict) {
+        condition += &format!(
+            " AND NOT (TABLE_SCHEMA = {} AND TABLE_NAME = {} AND CONSTRAINT_NAME = {})",
+            sql::text(&key.child.0),
+            sql::text(&key.child.1),
+            sql::text(&key.name)
+        );
+    }
+    condition
+}
+
+/// Returns the names of some logged columns, as a list that is never empty.
+fn columns(table: &Table, is_wanted: impl Fn(usize) -> bool) -> String {
+    let mut list = "''".to_owned();
+    for (at, (name, _)) in table.usage.logged.columns.iter().enumerate() {
+        if is_wanted(at) {
+            list += &format!(", {}", sql::text(name));
+        }
+    }
+    list
 }
 
 /// Returns a condition that is NULL if the source is unknown.
@@ -144,46 +218,18 @@ impl Guard<'_> {
         }
     }
 
-    /// Fails if the mistake or its undo cascades through a foreign key that the plan does not have.
-    fn put_foreign_keys(&mut self, ignores_unlogged: bool) {
-        let table = self.table;
-        let lost_children =
-            table.usage.deletes > 0 && table.has_unlogged_cascades() && !ignores_unlogged;
-        let deletes = table.usage.inserts > 0 || lost_children;
-        let updated = self.columns(|at| {
-            table.usage.updated[at] || table.replaces && !table.identity.contains(&at)
-        });
-        let mut clauses = format!(
-            "{} AND (DELETE_RULE IN ('CASCADE', 'SET NULL') AND {deletes} OR \
-             UPDATE_RULE IN ('CASCADE', 'SET NULL') AND REFERENCED_COLUMN_NAME IN ({updated}))",
-            facts::references(&table.usage.logged.name)
-        );
-        for children in &table.children {
-            let key = &children.reference.key;
-            clauses += &format!(
-                " AND NOT (k.TABLE_SCHEMA = {} AND k.TABLE_NAME = {} AND CONSTRAINT_NAME = {})",
-                sql::text(&key.child.0),
-                sql::text(&key.child.1),
-                sql::text(&key.name)
-            );
-        }
-        self.fail_if_any(
-            &clauses,
-            &format!(
-                "Changes of {} cascade through an unknown foreign key; see kingbus undo --host",
-                table.label
-            ),
-        );
-    }
-
     /// Checks what reading a row back would not show.
     fn put_definition(&mut self) {
         let table = self.table;
         let label = &table.label;
         let of_table = facts::of_table("TABLE_SCHEMA", "TABLE_NAME", &table.usage.logged.name);
         if !table.may_have_changed {
-            let timestamps = self.columns(|at| table.columns[at].value_type == Type::Timestamp);
-            let datetimes = self.columns(|at| table.columns[at].value_type == Type::DateTime);
+            let timestamps = columns(self.table, |at| {
+                table.columns[at].value_type == Type::Timestamp
+            });
+            let datetimes = columns(self.table, |at| {
+                table.columns[at].value_type == Type::DateTime
+            });
             self.fail_if_any(
                 &format!(
                     "FROM information_schema.COLUMNS {of_table} AND \
@@ -215,7 +261,7 @@ impl Guard<'_> {
             "EXISTS (SELECT 1 FROM information_schema.COLUMNS {} AND COLUMN_NAME NOT IN ({}) AND \
              IS_NULLABLE = 'NO' AND COLUMN_DEFAULT IS NULL AND EXTRA = '' AND DATA_TYPE <> 'enum')",
             facts::of_table("TABLE_SCHEMA", "TABLE_NAME", &usage.logged.name),
-            self.columns(|_| true)
+            columns(self.table, |_| true)
         );
         let message = format!(
             "{label} has a new NOT NULL column without a default, which gets zeros or blanks"
@@ -226,17 +272,6 @@ impl Guard<'_> {
             self.writer
                 .fail_if(&exists, &format!("Difference: {message}"));
         }
-    }
-
-    /// Returns the names of some logged columns, as a list that is never empty.
-    fn columns(&self, is_wanted: impl Fn(usize) -> bool) -> String {
-        let mut list = "''".to_owned();
-        for (at, (name, _)) in self.table.usage.logged.columns.iter().enumerate() {
-            if is_wanted(at) {
-                list += &format!(", {}", sql::text(name));
-            }
-        }
-        list
     }
 
     fn fail_if_any(&mut self, clauses: &str, message: &str) {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use axum::extract::Query;
 use axum::extract::rejection::QueryRejection;
 use axum::{Extension, Json};
-use kingbus_admin_api::inspection::{TableQuery, UndoQuery, UndoSql};
+use kingbus_admin_api::inspection::{UndoQuery, UndoSql};
 use kingbus_api::input::position::Position;
 use kingbus_api::inspection::{TableFacts, UndoSource};
 use kingbus_api::refusal::{ErrorCode, Refusal};
@@ -22,9 +22,10 @@ use tokio::time::timeout;
 
 use super::{change_range, freshness, inspection};
 use crate::Port;
+use crate::server::connections::ConnectionSlot;
 use crate::server::errors::Failure;
 use crate::server::limits::Caller;
-use crate::server::signature::Text;
+use crate::server::signature::{JsonBody, Text};
 use crate::server::streaming::streaming_body;
 
 /// A larger undo needs the command, which keeps its rows in a file.
@@ -32,7 +33,10 @@ const SQL_BYTES_MAX: usize = 16 << 20;
 const LINES_BYTES_MAX: usize = 8 << 20;
 const RESERVATION_BYTES: usize = 1 << 20;
 
-const FACTS_TIMEOUT: Duration = Duration::from_secs(10);
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The search for foreign keys can open every table of the server.
+const STATEMENT_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(crate) async fn sql(
     port: Port,
@@ -73,9 +77,8 @@ pub(crate) async fn sql(
         },
     )
     .await?;
-    while let Some(name) = planner.unknown_table() {
-        let facts = facts(&streams, &name).await?;
-        planner.set_facts(name, facts);
+    while let names @ [_, ..] = &planner.unknown_tables()[..] {
+        planner.set_facts(names, facts(&streams, names).await?);
     }
     let plan = planner.finish(options, source)?;
     if let Some(mut order) = CascadeOrder::new(&plan) {
@@ -143,39 +146,34 @@ async fn rows(
     Ok(Text::new(streaming_body(output)))
 }
 
-pub(crate) async fn table(
+pub(crate) async fn tables(
     port: Port,
-    query: Result<Query<TableQuery>, QueryRejection>,
-) -> Result<Json<TableFacts>, Failure> {
-    let Query(TableQuery { database, table }) = query?;
-    Ok(Json(
-        facts(&port.streams().await?, &(database, table)).await?,
-    ))
+    Extension(stay): Extension<ConnectionSlot>,
+    names: JsonBody<Vec<Name>>,
+) -> Result<Json<Vec<TableFacts>>, Failure> {
+    stay.remove_deadline();
+    Ok(Json(facts(&port.streams().await?, &names.parse()?).await?))
 }
 
 /// Asks the source and the query server. Each account may see only a part, and the plan warns of the rest.
-async fn facts(streams: &Streams, name: &Name) -> Result<TableFacts, Refusal> {
+async fn facts(streams: &Streams, names: &[Name]) -> Result<Vec<TableFacts>, Refusal> {
     let catalog = streams.node.applied_catalog().await?;
-    let mut facts = TableFacts::default();
+    let mut facts = vec![TableFacts::default(); names.len()];
+    let statements = kingbus_undo::statements_for_facts(names);
     for server in catalog.query_server().into_iter().chain(catalog.source) {
-        let asked = timeout(FACTS_TIMEOUT, async {
-            let mut client = SqlClient::connect(
-                &server,
-                &streams.keys,
-                &streams.node.host.logins,
-                Options::default(),
-            )
-            .await
-            .ok()?;
-            let results = client
-                .rows_of_each(kingbus_undo::statements_for_facts(name))
-                .await;
-            client.close().await;
-            results.ok()
-        });
-        if let Ok(Some(results)) = asked.await {
-            kingbus_undo::add_facts(&mut facts, name, results);
+        let options = Options {
+            timeout: STATEMENT_TIMEOUT,
+            ..Options::default()
+        };
+        let login = SqlClient::connect(&server, &streams.keys, &streams.node.host.logins, options);
+        let Ok(Ok(mut client)) = timeout(LOGIN_TIMEOUT, login).await else {
+            continue;
+        };
+        client.allow_large_results();
+        if let Ok(replies) = client.rows_of_each(&statements).await {
+            kingbus_undo::add_facts(&mut facts, names, replies);
         }
+        client.close().await;
     }
     Ok(facts)
 }

@@ -14,7 +14,7 @@ use std::str::FromStr;
 use anyhow::{Result, bail};
 use clap::Args;
 use kingbus_admin_api::endpoints;
-use kingbus_admin_api::inspection::{TableQuery, UndoQuery};
+use kingbus_admin_api::inspection::UndoQuery;
 use kingbus_admin_api::request::{Raw, Request};
 use kingbus_api::refusal::Refusal;
 use kingbus_api::streams;
@@ -271,14 +271,13 @@ fn scan(
     let read = client.download(request, |bytes| Ok(buffer.take(bytes, &mut keep)?));
     progress::show("");
     read?;
-    while let Some(name) = planner.unknown_table() {
-        let (database, table) = name.clone();
-        let mut facts =
-            client.get(&endpoints::UNDO_TABLE.query(&TableQuery { database, table }))?;
+    while let names @ [_, ..] = &planner.unknown_tables()[..] {
+        let request = endpoints::UNDO_TABLES.body(&names.to_vec());
+        let mut facts = client.scan(&request)?.parse()?;
         if let Some(server) = &mut server {
-            server.add_facts(&mut facts, &name)?;
+            server.add_facts(&mut facts, names)?;
         }
-        planner.set_facts(name, facts);
+        planner.set_facts(names, facts);
     }
     Ok((planner, spool))
 }

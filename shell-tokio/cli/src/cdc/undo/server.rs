@@ -44,12 +44,12 @@ impl Server {
         })
     }
 
-    pub(super) fn add_facts(&mut self, facts: &mut TableFacts, name: &Name) -> Result<()> {
-        let statements = kingbus_undo::statements_for_facts(name);
+    pub(super) fn add_facts(&mut self, facts: &mut [TableFacts], names: &[Name]) -> Result<()> {
+        let statements = kingbus_undo::statements_for_facts(names);
         let replies = self
             .writer
-            .run(async |client| client.rows_of_each(statements).await)?;
-        kingbus_undo::add_facts(facts, name, replies);
+            .run(async |client| client.rows_of_each(&statements).await)?;
+        kingbus_undo::add_facts(facts, names, replies);
         Ok(())
     }
 
