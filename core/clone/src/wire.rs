@@ -43,9 +43,15 @@ const PAYLOAD_BYTES_MAX: usize = 4 * PACKET_BYTES_MAX;
 /// `ER_UNKNOWN_ERROR`, which a recipient does not take for a network error that it could resume after.
 const UNKNOWN_ERROR: u32 = 1105;
 
+/// `ER_QUERY_INTERRUPTED` and `ER_CLONE_TOO_MANY_CONCURRENT_CLONES`.
+const BUSY: [u32; 2] = [1317, 3634];
+
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CloneError {
-    #[error("The donor reports error {code}: {message}")]
+    #[error(
+        "The donor reports error {code}: {message}{}",
+        if BUSY.contains(code) { "\nAnother clone may be running or ending. Try again later." } else { "" }
+    )]
     Donor { code: u32, message: String },
     #[error(
         "The donor uses {what} {version:#x}, which this release does not know. Use --method dump."

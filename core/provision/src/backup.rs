@@ -117,6 +117,15 @@ impl Subject {
         Ok(Some(obstacle))
     }
 
+    /// Fails if the account cannot run `mariadb-backup`.
+    pub fn check_mariadb_backup(&self) -> Result<(), Error> {
+        Ok(require(
+            &self.server,
+            &self.seen,
+            &["PROCESS", "RELOAD", "LOCK TABLES"],
+        )?)
+    }
+
     /// Describes a clone that has just ended. Also returns a table that it has left empty.
     pub fn end_clone(
         &self,

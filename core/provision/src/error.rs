@@ -273,7 +273,7 @@ pub enum Problem {
     )]
     LongStatement(String),
     #[error(
-        "cannot be loaded from a dump, which would change {0}. Nothing was changed. Use --method clone, \
+        "cannot be loaded from a dump, which changes {0}. Use --method clone, \
          restore a physical backup and run `kingbus replicas attach`, or name those columns in \
          --accept-inexact."
     )]

@@ -62,12 +62,12 @@ pub(crate) fn identity_blocker(seen: &Observation, target: &Target) -> Option<St
     }
     Some(match seen.uuid.as_mariadb() {
         Some((_, id)) => format!(
-            "The server's ID {id} occurs in the binlog, so it is a source or a copy of one. If it is a \
-             copy, change its server_id."
+            "The server's ID {id} occurs in the binlog, so it is a source or a copy of one. Never restore \
+             onto a source. If it is a copy, change its server_id."
         ),
         None => format!(
-            "The server's UUID {} occurs in the binlog, so it is a source or a copy of one. If it is a \
-             copy, delete auto.cnf from its data directory and restart it.",
+            "The server's UUID {} occurs in the binlog, so it is a source or a copy of one. Never restore \
+             onto a source. If it is a copy, delete auto.cnf from its data directory and restart it.",
             seen.uuid
         ),
     })

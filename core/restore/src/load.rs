@@ -44,18 +44,19 @@ pub fn check_empty(
 ) -> Result<(), RestoreError> {
     server.lock()?;
     refuse(Vec::from_iter(identity_blocker(&server.seen, target)))?;
-    let mut all = channel_blockers(server);
     let any_table = format!(
         "SELECT CONCAT(TABLE_SCHEMA, '.', TABLE_NAME) FROM information_schema.tables WHERE {} LIMIT 1",
         is_user_database("TABLE_SCHEMA")
     );
     if let Some(table) = server.value(&any_table)? {
-        all.push(format!(
+        // The other remedies would dismantle a server that is in service.
+        return refuse(vec![format!(
             "The server has tables, such as {}. Use an empty one. If it has a loaded backup, omit \
              --from-backup to roll that forward.",
             printable(&table)
-        ));
+        )]);
     }
+    let mut all = channel_blockers(server);
     if let Some(replica) = server.session().readers()?.first() {
         all.push(format!(
             "{} reads the server's binlog. Use a server that is not in service.",

@@ -198,9 +198,9 @@ fn check_archive(client: &Client, bucket: &Bucket) -> Result<()> {
         "The archive's newest binlog is not encrypted, so the nodes may not have this key. Omit --key-file, \
          or wait for the first upload with archive.key_file."
     );
-    bucket
-        .check_key(newest)
-        .context("The archive is encrypted. Give its keys with --key-file")
+    bucket.check_key(newest).context(
+        "The archive is encrypted, and this command does not have its key. Check --key-file",
+    )
 }
 
 impl Attempt {
@@ -279,6 +279,7 @@ impl Attempt {
 
     fn physical(&mut self, server: &Server, subject: &Subject) -> Result<Backup> {
         let tools = mariadb_backup_for(subject.version())?;
+        subject.check_mariadb_backup()?;
         let (directory, mut files) = (tempfile::tempdir()?, SecretFiles::default());
         let log = directory.path().join("log");
         let mut copier = command(
@@ -302,7 +303,8 @@ impl Attempt {
         let draft = draft(Method::MariadbBackup, MARIADB_BACKUP, Some(subject));
         let mut backup = self.run(copier, draft, |_| {}).map_err(|error| {
             let log = String::from_utf8_lossy(&fs::read(&log).unwrap_or_default()).into_owned();
-            let lines = Vec::from_iter(log.lines());
+            // It prints the account's grants, with the hash of its password.
+            let lines = Vec::from_iter(log.lines().filter(|line| !line.contains("IDENTIFIED ")));
             anyhow!(
                 "{error:#}\n{}",
                 lines[lines.len().saturating_sub(LOG_LINES)..].join("\n")

@@ -129,7 +129,7 @@ fn list(bucket: &Bucket) -> Result<()> {
         || "No backup can be rolled forward to the end of the archive.".to_owned(),
         |window| {
             format!(
-                "The archive can restore from {:.19}Z to {:.19}Z.",
+                "The archive can restore from {:.19}Z to {:.19}Z. Later binlog is only on the nodes.",
                 window.from, window.to
             )
         },
@@ -138,6 +138,10 @@ fn list(bucket: &Bucket) -> Result<()> {
 }
 
 fn row(backup: BackupStatus) -> [String; 7] {
+    let differs = backup
+        .drill
+        .as_ref()
+        .is_some_and(|drill| drill.result == "different");
     [
         backup.name,
         format!("{:.19}Z", backup.taken),
@@ -151,6 +155,7 @@ fn row(backup: BackupStatus) -> [String; 7] {
             (Some(problem), ..) => format!("unusable: {problem}"),
             (None, Some(values), _) => format!("inexact: it has changed {values}"),
             (None, None, Some(caveat)) => format!("usable, but {caveat}"),
+            (None, None, None) if differs => "usable, but its rows differ".to_owned(),
             (None, None, None) => "usable".to_owned(),
         },
     ]

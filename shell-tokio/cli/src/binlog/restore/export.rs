@@ -118,7 +118,8 @@ impl ExportFile {
         });
         let inexact = (!export.inexact_columns.is_empty()).then(|| {
             format!(
-                "The file changes {}.",
+                "The file changes {}, because SQL text cannot hold those values. Keep the restored server \
+                 until you have checked them.",
                 InexactColumn::list(&export.inexact_columns)
             )
         });
