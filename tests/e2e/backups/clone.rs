@@ -98,6 +98,7 @@ fn slow_restore_refuses_before_it_erases_and_resumes_with_another_account() {
         .operator
         .run_supervising(&format!("{line} --user own"), &mut spare)
         .expect(1, "a --user and a password that are in the copy");
+    run(&line.replace("--from-backup ", "")).expect(1, "from an interrupted command");
     run(&line).expect(0, "Verified");
     assert_eq!(orders(&spare), orders(&stage.source));
     drop(spare);

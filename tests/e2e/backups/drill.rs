@@ -5,7 +5,7 @@ use std::time::Duration;
 use kingbus_harness::load::{self, Load};
 use kingbus_harness::mysqld::Version;
 
-use super::{Stage, host};
+use super::{Stage, host, orders};
 
 #[test]
 fn drill_compares_a_restored_backup_under_writes() {
@@ -72,4 +72,31 @@ fn slow_known_difference_outlasts_a_partial_drill_and_is_shown_by_a_restore() {
     run("restore --from-backup --through latest --dry-run", "third")
         .expect(0, "it has changed shop.sizes.e")
         .expect(0, "in a drill, it differs");
+}
+
+#[test]
+fn slow_restore_avoids_a_backup_that_differs_or_is_no_success() {
+    let stage = Stage::start("drill-choice", Version::Maria11_8, "");
+    let good = stage.back_up("");
+    let unlogged = |statement| stage.source.run(&["SET sql_log_bin = 0", statement]);
+    unlogged("INSERT INTO shop.orders VALUES (9, 'stray')");
+    stage.write(&["INSERT INTO shop.orders VALUES (3, 'jam')"]);
+    let bad = stage.back_up("");
+    unlogged("DELETE FROM shop.orders WHERE id = 9");
+    let run = |line: &str, name| {
+        let server = stage.empty_server(name);
+        let outcome = stage.operator.run(&format!("{line} {}", host(&server)));
+        (outcome, orders(&server) == orders(&stage.source))
+    };
+    run("backups drill", "drilled").0.expect(1, "id=9");
+    stage
+        .operator
+        .run("backups list")
+        .expect(0, "its rows differ");
+
+    let (outcome, is_equal) = run("restore --from-backup --through latest", "chosen");
+    outcome.expect(0, &good);
+    assert!(is_equal);
+    let named = format!("restore --from-backup --backup {bad} --through latest");
+    run(&named, "named").0.expect(3, "The rows may be wrong");
 }

@@ -186,7 +186,8 @@ fn slow_changed_numbers_are_no_success() {
         };
         let resume = format!("--backup {backup}");
         restore(&resume, "").expect(1, "was not loaded from");
-        let first = restore("--from-backup", options).expect(code, "shop.weights.kg");
+        let first =
+            restore(&format!("--from-backup {resume}"), options).expect(code, "shop.weights.kg");
         assert!(first.errors.contains(&format!("with {resume} and without")));
         restore(&resume, &options.replace(".sql", "-again.sql")).expect(code, "Verified");
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use kingbus_api::input::zone::Zone;
 use kingbus_binlog::gtid::GtidSet;
 
-use super::{Backup, Backups};
+use super::{Backup, Backups, Method};
 use crate::Corruption;
 
 /// The backups that a command may use, newest first. There is at least one.
@@ -74,6 +74,28 @@ impl<'a> Eligible<'a> {
     /// Returns the GTIDs from which a restore can start, newest first.
     pub fn starts(&self) -> Vec<&'a GtidSet> {
         self.0.iter().map(|backup| backup.latest_gtids()).collect()
+    }
+
+    /// Like [`before`](Self::before), but prefers an older backup to one with a warning, if it is restored in
+    /// the same way and `has_binlog` up to the target.
+    pub fn best_before(
+        &self,
+        backups: &Backups,
+        target: &GtidSet,
+        has_binlog: impl Fn(&Backup) -> bool,
+    ) -> Result<&'a Arc<Backup>, ChoiceError> {
+        let newest = self.before(target)?;
+        if backups.warnings(newest).is_empty() {
+            return Ok(newest);
+        }
+        let is_loaded = |backup: &Backup| matches!(backup.method, Method::Dump | Method::Clone);
+        let best = self.0.iter().copied().find(|backup| {
+            target.contains_set(backup.latest_gtids())
+                && is_loaded(backup) == is_loaded(newest)
+                && backups.warnings(backup).is_empty()
+                && has_binlog(backup)
+        });
+        Ok(best.unwrap_or(newest))
     }
 
     /// Returns the newest one that has nothing after `target`.

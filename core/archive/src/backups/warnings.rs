@@ -49,6 +49,18 @@ impl Backups {
         warnings
     }
 
+    /// Returns the warnings that a successful restore does not answer, apart from inexact values.
+    pub fn doubts(&self, backup: &Backup) -> Vec<String> {
+        let doubts = self
+            .warnings(backup)
+            .into_iter()
+            .filter(|warning| match warning {
+                BackupWarning::Caveat(_) | BackupWarning::Different { .. } => true,
+                BackupWarning::Inexact(_) | BackupWarning::RestoreFailed { .. } => false,
+            });
+        doubts.map(|doubt| doubt.to_string()).collect()
+    }
+
     /// Returns a backup's caveat, unless the backup has passed a drill.
     pub fn caveat<'a>(&self, backup: &'a Backup) -> Option<&'a str> {
         let verdict = self.deciding_drill(backup).map(|drill| drill.verdict());

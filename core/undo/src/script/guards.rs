@@ -85,8 +85,10 @@ fn put_foreign_keys(writer: &mut Writer, plan: &Plan) {
         for (at, Table { label, .. }) in searched.into_iter().enumerate() {
             writer.fail_if(
                 &format!("@undo_parent = {at}"),
-                &format!("Changes of {label} cascade through an unknown foreign key; see kingbus undo \
-                    --host"),
+                &format!(
+                    "Changes of {label} cascade through an unknown foreign key; see kingbus undo \
+                    --host"
+                ),
             );
         }
     }

@@ -4,7 +4,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use anyhow::{Context as _, Result, anyhow, ensure};
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use kingbus_admin_api::binlog::{Place, RestorePoint};
 use kingbus_admin_api::cdc::WantedTables;
 use kingbus_admin_api::endpoints;
@@ -13,8 +13,8 @@ use kingbus_archive::{Backup, Method};
 use kingbus_archive_storage::{BackupDownload, Bucket};
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::failover_state;
-use kingbus_mysql::{Privilege, on};
-use kingbus_provision::BackupDonor;
+use kingbus_mysql::{Privilege, SessionError, on};
+use kingbus_provision::{BackupDonor, Error};
 use kingbus_restore::load::{self, Load};
 use kingbus_restore::tables::{TableCheck, Tables, missing_objects};
 use kingbus_restore::{
@@ -55,6 +55,8 @@ pub(crate) struct Job<'a> {
     target: Target,
     /// The archived backup that the server was loaded from, in this run or an earlier one.
     pub(super) backup: Option<Arc<Backup>>,
+    /// Why that backup may not have the source's rows.
+    pub(super) doubts: Vec<String>,
 }
 
 impl Access {
@@ -115,6 +117,7 @@ impl<'a> Job<'a> {
             point,
             executed,
             backup: None,
+            doubts: Vec::new(),
         })
     }
 
@@ -171,7 +174,12 @@ impl<'a> Job<'a> {
         if !BackupDonor::is_restored(&mut world, server)? {
             // The server may have been given tables while the operator read the plan.
             self.check_load(bucket, backup)?;
-            self.donor(backup)?.restore(&mut world, server)?;
+            match self.donor(backup)?.restore(&mut world, server) {
+                Err(error @ Error::Session(SessionError::Rejected { .. })) => {
+                    bail!("{error}\nRun this command again. A corrupt backup is not chosen again.")
+                }
+                other => other?,
+            }
         }
         let executed = on(&mut world, server).gtids("gtid_executed")?;
         ensure!(
@@ -231,6 +239,12 @@ impl<'a> Job<'a> {
 
     /// Fails with every reason not to roll the server forward.
     pub(crate) fn check(&mut self) -> Result<()> {
+        // An account that cannot find out has not started a clone.
+        ensure!(
+            BackupDonor::is_restored(&mut self.access.world(), &self.access.address) != Ok(true),
+            "The server has a clone from an interrupted command, and still has that command's settings. \
+             Run the command again, with --from-backup if it was a restore."
+        );
         let client = &self.access.client;
         let (has_filters, tables) = self.access.session(|mut server| {
             let has_filters = kingbus_restore::check(&mut server, &self.target, &self.settings)?;

@@ -17,7 +17,7 @@ use std::time::Instant;
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use kingbus_admin_api::binlog::RestorePoint;
-use kingbus_archive::{Backup, Method};
+use kingbus_archive::{Backup, Backups, Method};
 use kingbus_archive_storage::Bucket;
 use kingbus_base::text::printable;
 use kingbus_binlog::gtid::GtidSet;
@@ -44,7 +44,7 @@ use crate::terminal::warning::{Warning, warn};
 pub(crate) struct RestoreArgs {
     #[command(flatten)]
     point: PointArgs,
-    /// First load the newest backup before the target from the archive. The server must have no tables
+    /// First load the newest good backup before the target from the archive. The server must have no tables
     #[arg(long)]
     from_backup: bool,
     /// Use this backup instead of the newest. Without --from-backup, the server was already loaded from it
@@ -73,11 +73,25 @@ pub(crate) struct RestoreArgs {
     archive: ArchiveArgs,
 }
 
+struct ChosenBackup {
+    backup: Arc<Backup>,
+    doubts: Vec<String>,
+}
+
+impl ChosenBackup {
+    fn of(backups: &Backups, backup: &Arc<Backup>) -> ChosenBackup {
+        ChosenBackup {
+            backup: backup.clone(),
+            doubts: backups.doubts(backup),
+        }
+    }
+}
+
 impl RestoreArgs {
     pub(crate) fn run(&self) -> Result<()> {
         let client = self.node.client()?;
         if let Some(directory) = &self.data_dir {
-            let (bucket, backup, point) = self.choose_backup(&client)?;
+            let (bucket, ChosenBackup { backup, .. }, point) = self.choose_backup(&client)?;
             target::target(&client, &point, &backup.gtids)?.check_way_from(&backup.gtids)?;
             return unpack::run(&bucket, &backup, &point, directory, &self.confirm);
         }
@@ -99,13 +113,16 @@ impl RestoreArgs {
         self.finish(&job, export)
     }
 
-    fn choose_backup(&self, client: &Client) -> Result<(Bucket, Arc<Backup>, RestorePoint)> {
+    fn choose_backup(&self, client: &Client) -> Result<(Bucket, ChosenBackup, RestorePoint)> {
         let bucket = self.archive.open(&self.node, client)?;
         let backups = list_backups(&bucket)?;
         let stored = fetch_status(client)?.status.executed;
         let eligible = backups.eligible(self.backup.as_deref(), &stored)?;
         let point = self.point.resolve(client, &eligible.starts())?;
-        let backup = eligible.before(&point.executed)?;
+        let backup = eligible.best_before(&backups, &point.executed, |older| {
+            let target = target::target(client, &point, &older.gtids);
+            target.is_ok_and(|target| target.check_way_from(&older.gtids).is_ok())
+        })?;
         for warning in backups.warnings(backup) {
             let text = warning.to_string();
             warn(Warning::Advice(format!(
@@ -114,7 +131,7 @@ impl RestoreArgs {
                 printable(&text)
             )));
         }
-        Ok((bucket, Arc::clone(backup), point))
+        Ok((bucket, ChosenBackup::of(&backups, backup), point))
     }
 
     /// Loads a backup, and checks the server. Returns `None` after a dry run.
@@ -123,7 +140,8 @@ impl RestoreArgs {
         access: &'a Access,
         export: Option<&ExportFile>,
     ) -> Result<Option<Job<'a>>> {
-        let (bucket, backup, point) = self.choose_backup(&access.client)?;
+        let (bucket, ChosenBackup { backup, doubts }, point) =
+            self.choose_backup(&access.client)?;
         if !matches!(backup.method, Method::Dump | Method::Clone) {
             bail!(unpack::advice(&backup));
         }
@@ -135,6 +153,7 @@ impl RestoreArgs {
             &self.node,
         )?;
         job.backup = Some(backup.clone());
+        job.doubts = doubts;
         job.check_load(&bucket, &backup)?;
         export.inspect(|file| file.check_names(&job));
         let accounts = if backup.method == Method::Clone {
@@ -150,7 +169,15 @@ impl RestoreArgs {
         if !self.confirm.proceed("Restore?", || Ok(plan))? {
             return Ok(None);
         }
-        say_on_interrupt(interrupted_text(&job));
+        let remedy = if backup.method == Method::Clone {
+            "run the same command again"
+        } else {
+            "start again with an empty server"
+        };
+        say_on_interrupt(format!(
+            "If the backup is not loaded yet, {remedy}.\n{}",
+            interrupted_text(&job)
+        ));
         job.load(&bucket, &backup)?;
         note(&format!("Loaded {}.", backup.name));
         job.check().with_context(|| {
@@ -181,7 +208,10 @@ impl RestoreArgs {
         let backup = self.loaded_backup(&access.client, &executed)?;
         let point = self.point.resolve(&access.client, &[&executed])?;
         let mut job = Job::new(access, point, executed, &self.channel, &self.node)?;
-        job.backup = backup;
+        if let Some(ChosenBackup { backup, doubts }) = backup {
+            job.backup = Some(backup);
+            job.doubts = doubts;
+        }
         job.settings.allows_local_changes = self.allow_local_changes;
         job.settings.is_position_confirmed = self.backup_gtids.is_some();
         let remark = if sets_position {
@@ -207,7 +237,7 @@ impl RestoreArgs {
     }
 
     /// Returns the backup that an earlier run has loaded into a server with these transactions.
-    fn loaded_backup(&self, client: &Client, executed: &GtidSet) -> Result<Option<Arc<Backup>>> {
+    fn loaded_backup(&self, client: &Client, executed: &GtidSet) -> Result<Option<ChosenBackup>> {
         let Some(name) = &self.backup else {
             return Ok(None);
         };
@@ -216,7 +246,7 @@ impl RestoreArgs {
         if !executed.contains_set(&backup.gtids) {
             bail!("The server was not loaded from {name}. To load it, add --from-backup.");
         }
-        Ok(Some(backup.clone()))
+        Ok(Some(ChosenBackup::of(&backups, backup)))
     }
 
     fn finish(&self, job: &Job<'_>, export: Option<ExportFile>) -> Result<()> {
@@ -247,6 +277,12 @@ impl RestoreArgs {
         }));
         problems.extend(job.missing_objects()?.map(|names| {
             format!("The server's backup has left out these objects: {names}. Create them as on the source.")
+        }));
+        problems.extend(job.doubts.iter().map(|doubt| {
+            format!(
+                "The rows may be wrong, because of their backup: {}.",
+                printable(doubt)
+            )
         }));
         let mut changed = job
             .backup
