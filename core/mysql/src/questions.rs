@@ -360,7 +360,7 @@ impl Question {
                 group.is_online = Some(false)
             }
             (Question::Identity, _) if code == UNKNOWN_VARIABLE => {}
-            (Question::RdsRetention, _) => {}
+            (Question::RdsRetention | Question::ZoneOffsets, _) => {}
             // A server without user-level locks can still be observed.
             (
                 Question::Admission | Question::LockBinlogStatus | Question::UnlockBinlogStatus,

@@ -123,7 +123,7 @@ impl Server {
             directory,
             port: ports::free(),
             flags,
-            wrapper: vec!["env".to_owned()],
+            wrapper: vec!["env".to_owned(), "TZ=UTC".to_owned()],
             process: None,
         };
         server.resume();
