@@ -80,9 +80,15 @@ struct ChosenBackup {
 
 impl ChosenBackup {
     fn of(backups: &Backups, backup: &Arc<Backup>) -> ChosenBackup {
+        let describe = |doubt: &String| {
+            format!(
+                "The rows may be wrong, because of their backup: {}.",
+                printable(doubt)
+            )
+        };
         ChosenBackup {
             backup: backup.clone(),
-            doubts: backups.doubts(backup),
+            doubts: backups.doubts(backup).iter().map(describe).collect(),
         }
     }
 }
@@ -91,9 +97,13 @@ impl RestoreArgs {
     pub(crate) fn run(&self) -> Result<()> {
         let client = self.node.client()?;
         if let Some(directory) = &self.data_dir {
-            let (bucket, ChosenBackup { backup, .. }, point) = self.choose_backup(&client)?;
+            let (bucket, ChosenBackup { backup, doubts }, point) = self.choose_backup(&client)?;
             target::target(&client, &point, &backup.gtids)?.check_way_from(&backup.gtids)?;
-            return unpack::run(&bucket, &backup, &point, directory, &self.confirm);
+            unpack::run(&bucket, &backup, &point, directory, &self.confirm)?;
+            if doubts.is_empty() || self.confirm.is_dry_run() {
+                return Ok(());
+            }
+            return Err(Incomplete(doubts.join("\n")).into());
         }
         let export = self.export.create()?;
         let access = self.server.access(client)?;
@@ -278,12 +288,7 @@ impl RestoreArgs {
         problems.extend(job.missing_objects()?.map(|names| {
             format!("The server's backup has left out these objects: {names}. Create them as on the source.")
         }));
-        problems.extend(job.doubts.iter().map(|doubt| {
-            format!(
-                "The rows may be wrong, because of their backup: {}.",
-                printable(doubt)
-            )
-        }));
+        problems.extend(job.doubts.iter().cloned());
         let mut changed = job
             .backup
             .as_ref()
