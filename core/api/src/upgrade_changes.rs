@@ -21,8 +21,8 @@ pub const GENERAL: &[&str] = &[
      or copied from an excluded one, until its --tables name that table.",
     "A new sink with unsafe settings is refused. A running one raises an alert, as do column rules without \
      binlog_row_metadata = FULL.",
-    "`undo` needs --ignore other-server on any server but the source. `streams add` refuses the name of a \
-     deleted stream.",
+    "`undo` needs --ignore other-server on any server but the source, and --ignore reruns to print a script \
+     for a table without a key. `streams add` refuses the name of a deleted stream.",
     "`changes --consumer` needs --save if its output is a pipe. A stream of only rows stops at a \
      statement-format write.",
     "A command whose result is incomplete exits with 3, as `backups create` does after rounding FLOAT \
