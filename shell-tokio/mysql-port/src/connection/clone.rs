@@ -1,15 +1,17 @@
 //! Sends a backup to a server that runs `CLONE INSTANCE FROM` this node.
 
 use std::convert::Infallible;
-use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use kingbus_archive_storage::{ArchiveError, BackupDownload};
+use kingbus_archive::Backup;
+use kingbus_archive_storage::{ArchiveError, BackupDownload, Bucket};
 use kingbus_clone::{CloneError, Player, Ticket, Turn, error_packet};
+use kingbus_platform::os::{self, Executor};
 use kingbus_protocol::packet::Inbound;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, mpsc};
 use tokio::time::timeout;
 use tracing::{info, warn};
 
@@ -26,6 +28,11 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(3_600);
 
 /// Each clone takes a core for decompression, and about 16 MiB.
 static CLONES: Semaphore = Semaphore::const_new(4);
+
+const BLOCKS_AHEAD: usize = 4;
+
+/// The blocks of a recording, and then `None`.
+type Blocks = mpsc::Receiver<Result<Option<Vec<u8>>, ArchiveError>>;
 
 /// The commands of a recipient.
 struct Commands {
@@ -73,11 +80,11 @@ impl Connection<'_> {
         let is_wanted = ticket.map(|ticket| move |name: &str| ticket.is_for(name));
         let found = self.port.feeds.archive.find_clone(&status, is_wanted).await;
         let (bucket, backup) = found.map_err(failed)?;
-        let mut download = BackupDownload::new(&bucket, &backup).map_err(failed)?;
+        let mut blocks = download(bucket, backup.clone());
         let (name, address, span) = (&backup.name, self.address, self.port.span());
         span.in_scope(|| info!("{address} started a clone of {name}"));
         loop {
-            if let Err(reason) = respond(line, &mut commands.player, &mut download).await {
+            if let Err(reason) = respond(line, &mut commands.player, &mut blocks).await {
                 span.in_scope(|| {
                     warn!("the clone of {name} to {address} has failed: {}", reason.0)
                 });
@@ -119,11 +126,33 @@ impl Connection<'_> {
     }
 }
 
+/// Downloads and unpacks a backup on a thread that yields to commits, until the receiver is dropped.
+fn download(bucket: Bucket, backup: Arc<Backup>) -> Blocks {
+    let (sender, blocks) = mpsc::channel(BLOCKS_AHEAD);
+    Executor::new("clone", os::set_background_priority).spawn(async move {
+        let all = async {
+            let mut download = BackupDownload::new(&bucket, &backup)?;
+            loop {
+                let block = download.next().await?;
+                let is_end = block.is_none();
+                if sender.send(Ok(block)).await.is_err() || is_end {
+                    return Ok(());
+                }
+            }
+        };
+        tokio::select! {
+            Err(error) = all => drop(sender.send(Err(error)).await),
+            () = sender.closed() => {}
+        }
+    });
+    blocks
+}
+
 /// Sends the recorded response to one command.
 async fn respond(
     line: &mut ClientWriter,
     player: &mut Player,
-    download: &mut BackupDownload<'_>,
+    blocks: &mut Blocks,
 ) -> Result<(), CloseReason> {
     loop {
         let keep_alive = player.keep_alive();
@@ -131,43 +160,27 @@ async fn respond(
         let (packets, is_last) = player.packets().map_err(failed)?;
         if is_last {
             // The copy is complete for the recipient only after the checksum at the end has matched.
-            if is_copying
-                && await_block(line, keep_alive, download.next())
-                    .await?
-                    .is_some()
-            {
+            if is_copying && next_block(line, keep_alive, blocks).await?.is_some() {
                 return Err(failed(CloneError::Malformed));
             }
             return send(line, packets).await;
         }
-        // The next block is unpacked while these are sent.
-        let mut block = pin!(download.next());
-        let ready = {
-            let mut sending = pin!(send(line, packets));
-            tokio::select! {
-                biased;
-                block = &mut block => sending.await.map(|()| Some(block))?,
-                sent = &mut sending => sent.map(|()| None)?,
-            }
-        };
-        let block = match ready {
-            Some(block) => block.map_err(failed)?,
-            None => await_block(line, player.keep_alive(), block).await?,
-        };
+        send(line, packets).await?;
+        let block = next_block(line, player.keep_alive(), blocks).await?;
         player.read(&block.ok_or_else(|| failed(CloneError::Truncated))?);
     }
 }
 
 /// Keeps the recipient waiting while the storage is unavailable.
-async fn await_block(
+async fn next_block(
     line: &mut ClientWriter,
     keep_alive: Vec<u8>,
-    block: impl Future<Output = Result<Option<Vec<u8>>, ArchiveError>>,
+    blocks: &mut Blocks,
 ) -> Result<Option<Vec<u8>>, CloseReason> {
-    let mut block = pin!(block);
     loop {
-        match timeout(Duration::from_millis(Player::KEEP_ALIVE_MS), &mut block).await {
-            Ok(block) => return block.map_err(failed),
+        match timeout(Duration::from_millis(Player::KEEP_ALIVE_MS), blocks.recv()).await {
+            Ok(Some(block)) => return block.map_err(failed),
+            Ok(None) => return Err(failed(CloneError::Truncated)),
             Err(_) => send(line, &keep_alive).await?,
         }
     }
