@@ -85,7 +85,7 @@ impl<'a> Stage<'a> {
         fill(&source, rows);
         source.run(&["FLUSH BINARY LOGS"]);
         wait::until("the archive has binlog", || {
-            cluster.nodes[0].log().find("Archived ")
+            cluster.nodes[0].log().find("Archived binlog")
         });
         Stage {
             size,
