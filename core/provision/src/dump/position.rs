@@ -34,7 +34,7 @@ impl DumpScanner {
             .drain(..self.tail.len().saturating_sub(TAIL_BYTES));
     }
 
-    /// Returns the GTIDs of a whole dump. `relayed` are those of [`Relay::gtids`](super::Relay::gtids).
+    /// Returns the GTIDs of a whole dump. `relayed` are those of [`Relayed`](super::Relayed).
     pub fn finish(&self, relayed: Option<&GtidSet>) -> Result<GtidSet, Error> {
         let end = &self.tail[self.tail.len().saturating_sub(LAST_LINE_BYTES)..];
         if memmem::find(end, LAST_LINE.as_bytes()).is_none() {
