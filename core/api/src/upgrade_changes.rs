@@ -25,6 +25,8 @@ pub const GENERAL: &[&str] = &[
      for a table without a key. `streams add` refuses the name of a deleted stream.",
     "`changes --consumer` needs --save if its output is a pipe. A stream of only rows stops at a \
      statement-format write.",
+    "A consumer that keeps its own position gets the existing rows once more if it resumes with --snapshot \
+     or snapshot=true. Resume without that option to avoid it.",
     "A command whose result is incomplete exits with 3, as `backups create` does after rounding FLOAT \
      values.",
     "`replicas compare` and drills need SHOW VIEW, TRIGGER and EVENT. Without them, they exit with 3.",

@@ -13,13 +13,9 @@ use kingbus_schema::Selection;
 const NO_TABLES: &str = "!*.*";
 
 /// Returns the hash for the positions of a stream that resumes at one with the hash `covered`.
-pub(crate) fn next_hash(
-    covered: Option<u32>,
-    tables: &str,
-    wants_snapshot: bool,
-) -> Result<u32, Refusal> {
+pub(crate) fn next_hash(covered: u32, tables: &str, wants_snapshot: bool) -> Result<u32, Refusal> {
     let wanted = hash(tables);
-    if covered.is_none_or(|covered| covered == wanted || covered == hash("")) {
+    if covered == wanted || covered == hash("") {
         return Ok(wanted);
     }
     if wants_snapshot {
@@ -32,7 +28,7 @@ pub(crate) fn next_hash(
     Ok(hash(NO_TABLES))
 }
 
-fn hash(tables: &str) -> u32 {
+pub(crate) fn hash(tables: &str) -> u32 {
     let mut patterns = BTreeSet::from_iter(tables.split(',').map(str::trim));
     patterns.remove("");
     crc32c(Vec::from_iter(patterns).join(",").as_bytes())

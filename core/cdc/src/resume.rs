@@ -85,14 +85,20 @@ impl Resumption<'_> {
     /// Completes the stream's options with its start, end, XA mode and snapshot.
     pub fn start(&self, until: Until, options: &mut StreamOptions) -> Result<Start, Refusal> {
         let mut position = self.position()?.unwrap_or_default();
-        let starts_snapshot = self.wants_snapshot && position.progress.is_none();
+        // A position that does not record its tables may lack some, so their rows are sent again.
+        let has_snapshot = (position.progress.as_ref())
+            .is_some_and(|progress| progress.tables_hash.is_some() || self.consumer.is_some());
+        let starts_snapshot = self.wants_snapshot && !has_snapshot;
         if starts_snapshot {
             if let Until::Scn(_) = until {
                 return Err(invalid(
                     "until: a snapshot reads current rows, so it can only end at latest",
                 ));
             }
-            position.progress = Some(Progress::initial());
+            position.progress = Some(Progress {
+                xa_at_commit: position.progress.and_then(|earlier| earlier.xa_at_commit),
+                ..Progress::initial()
+            });
         }
         // A named consumer may give only an SCN, although it has had a snapshot.
         let stored = self
@@ -107,9 +113,11 @@ impl Resumption<'_> {
         if let Some(progress) = &mut position.progress {
             progress.xa_at_commit = Some(options.xa_at_commit);
             // The cluster knows the tables of a named consumer, which can also request more of them.
-            let covered = progress.tables_hash.filter(|_| self.consumer.is_none());
-            let hash = coverage::next_hash(covered, self.tables, self.wants_snapshot)?;
-            progress.tables_hash = Some(hash);
+            if starts_snapshot || self.consumer.is_some() {
+                progress.tables_hash = Some(coverage::hash(self.tables));
+            } else if let Some(covered) = &mut progress.tables_hash {
+                *covered = coverage::next_hash(*covered, self.tables, self.wants_snapshot)?;
+            }
         }
         let is_until_latest = matches!(until, Until::Latest(_));
         let may_read = position.progress.is_some() || self.consumer.is_some();
@@ -321,6 +329,28 @@ mod tests {
         let all = resume(None, "", true).expect("valid");
         let fewer = resume(Some(&all), "shop.*", true).expect("valid");
         assert_eq!(resume(Some(&fewer), "", true), refused);
+    }
+
+    #[test]
+    fn snapshot_is_repeated_after_a_position_that_does_not_record_its_tables() {
+        let resume = |after: &str, wants_snapshot| {
+            let resumption = Resumption {
+                after: Some(after),
+                tables: "shop.*,crm.*",
+                wants_snapshot,
+                ..Resumption::default()
+            };
+            let (start, _) = start(&resumption, Until::Never).expect("valid");
+            let starts_snapshot = start.starts_snapshot;
+            let position = start.position(Scn(17)).expect("it has progress");
+            (starts_snapshot, position.to_string())
+        };
+        // From a completed snapshot of release 1.2.
+        let (starts_snapshot, later) = resume("17~AQAAAAGamgiP", false);
+        assert!(!starts_snapshot);
+        let (starts_snapshot, repeated) = resume(&later, true);
+        assert!(starts_snapshot);
+        assert_eq!(resume(&repeated, true), (false, repeated));
     }
 
     #[test]
