@@ -300,6 +300,11 @@ fn tables_without_a_key_are_not_scanned_for_each_row(stage: &Stage) {
 
 fn stale_binlog_is_named(stage: &Stage) {
     let node = stage.node();
+    stage.run(&[
+        "CREATE TABLE d.ledger (cents INT)",
+        "INSERT INTO d.ledger VALUES (100)",
+    ]);
+    let keyless = stage.run(&["DELETE FROM d.ledger"]);
     let first = stage.run(&["DELETE FROM d.t WHERE id = 1"]);
     let commands = [
         ["undo", "--since", &first, "--dry-run"],
@@ -318,4 +323,13 @@ fn stale_binlog_is_named(stage: &Stage) {
     let bounded = [&commands[0][..], &["--until", until.trim_end_matches('.')]].concat();
     assert!(node.succeeds(&bounded).contains("Undo of 1 row"));
     node.refuses(&commands[1], lag);
+
+    // The stored binlog does not show that this has been undone.
+    stage.source.run(&["INSERT INTO d.ledger VALUES (100)"]);
+    let (output, is_done) = apply(stage, stage.source.port(), &[&keyless]);
+    assert!(
+        !is_done && output.contains("cannot be ruled out"),
+        "{output}"
+    );
+    assert_eq!(rows_of(&stage.source, "ledger"), "100");
 }

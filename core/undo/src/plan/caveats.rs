@@ -115,8 +115,8 @@ fn heading(obstacle: Obstacle) -> &'static str {
         }
         Obstacle::ChangedTables => "Table definitions changed after these transactions",
         Obstacle::Repeats => {
-            "Later transactions have already reversed some of these changes. The table has no key, so they \
-             would be reversed twice"
+            "The table has no key, so changes that a later transaction has already reversed would be \
+             reversed twice"
         }
         Obstacle::Reruns => {
             "A script cannot always tell that it has run before, and would reverse these changes again. Use \

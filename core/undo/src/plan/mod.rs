@@ -168,7 +168,7 @@ impl Planner {
                 range.1
             )));
         }
-        let tables = self.review_tables(&options);
+        let tables = self.review_tables(&options, &source);
         let changes = changes_by_name(&tables);
         let rows = changes.iter().map(TableChanges::rows).sum();
         let stale: String = source
@@ -236,7 +236,10 @@ impl Planner {
         self.last_gtids.insert(gtid.tsid, gtid.gno);
     }
 
-    fn review_tables(&mut self, options: &Options) -> Vec<Option<Table>> {
+    fn review_tables(&mut self, options: &Options, source: &UndoSource) -> Vec<Option<Table>> {
+        let would_see_earlier_run = source.server.is_some()
+            && source.stale.is_none()
+            && !options.ignores(Obstacle::OtherServer);
         let schema = Schema::new(&self.tables, &self.facts);
         let mut tables = Vec::new();
         for usage in &self.tables {
@@ -257,9 +260,15 @@ impl Planner {
                 }
                 self.caveats.obstruct(obstacle, case(&text));
             }
-            if options.is_script && !table.has_key() && !options.ignores(Obstacle::Repeats) {
-                self.caveats
-                    .obstruct(Obstacle::Reruns, case("it has no key"));
+            if !table.has_key() && !options.ignores(Obstacle::Repeats) {
+                if options.is_script {
+                    self.caveats
+                        .obstruct(Obstacle::Reruns, case("it has no key"));
+                } else if !would_see_earlier_run {
+                    let text = "an earlier undo cannot be ruled out, because the stored binlog may lack \
+                        the server's newest transactions";
+                    self.caveats.obstruct(Obstacle::Repeats, case(text));
+                }
             }
             for text in table.warnings(self.gtids.flavor() == Some(Flavor::MariaDb)) {
                 self.caveats.warn(name, text);

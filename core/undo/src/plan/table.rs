@@ -279,11 +279,6 @@ impl Table {
                 "the storage engine cannot roll back after a conflict.",
             ),
             (
-                !self.has_key() && self.usage.deletes > 0,
-                "there is no primary key, so the SQL recognizes a second run only while the restored rows \
-                 are unchanged.",
-            ),
-            (
                 self.columns.iter().any(|column| column.role == Role::Added),
                 "it has new columns, which get their defaults in restored rows. Old values go to the columns \
                  that now have their names, even after a rename.",

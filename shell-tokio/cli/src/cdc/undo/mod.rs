@@ -148,11 +148,7 @@ impl UndoArgs {
                  this command again."
             );
         }
-        let (plan, mut spool) = self.plan(
-            client,
-            Some(&mut server),
-            saved.as_ref().map(|saved| saved.range),
-        )?;
+        let (plan, mut spool) = self.plan(client, Some(&mut server), saved.as_ref())?;
         if let Some((database, table)) = plan.table_with_hidden_triggers() {
             bail!(
                 "The account cannot see whether {} has triggers. Grant it TRIGGER, or add --ignore triggers.",
@@ -208,8 +204,9 @@ impl UndoArgs {
         &self,
         client: &Client,
         mut server: Option<&mut Server>,
-        range: Option<(u64, u64)>,
+        saved: Option<&Journal>,
     ) -> Result<(Plan, Spool)> {
+        let range = saved.map(|saved| saved.range);
         let source = client.get(&endpoints::UNDO_SOURCE)?;
         let request = endpoints::UNDO_CHANGES.query(&self.query(range));
         let (mut planner, mut spool) = scan(client, server.as_deref_mut(), &request)?;
@@ -219,8 +216,10 @@ impl UndoArgs {
             (planner, spool) = scan(client, server, &request)?;
         }
         let mut ignored = self.ignore.clone();
-        // The rows that a resumed run has restored are its own.
-        ignored.extend(range.map(|_| Obstacle::Repeats));
+        if saved.is_some_and(Journal::has_progress) {
+            // The rows that a resumed run has restored are its own.
+            ignored.push(Obstacle::Repeats);
+        }
         let options = Options {
             on_conflict: self.on_conflict,
             ignored,
