@@ -192,7 +192,7 @@ fn slow_dump_checks_its_target_and_tools_and_is_finished_only_by_a_rebuild() {
     ]);
     operator
         .run(&rebuild)
-        .expect(1, "would change shop.moods.e");
+        .expect(1, "which changes shop.moods.e");
     source.run(&["DROP TABLE shop.moods"]);
     set.wait_ready(1);
 
