@@ -1,7 +1,6 @@
 //! Implements GTID sets and their set operations.
 
 use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 
 use super::intervals::{Interval, Intervals};
 use super::{GNO_MAX, Gtid, Tsid, Uuid};
@@ -11,8 +10,9 @@ use super::{GNO_MAX, Gtid, Tsid, Uuid};
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(inline, with = "String", extend("format" = "gtid-set")))]
 pub struct GtidSet {
-    /// No value is empty.
-    axes: BTreeMap<Tsid, Intervals>,
+    /// Sorted by TSID, and no value is empty. Nodes keep a set for each binlog file, and a tree of one entry
+    /// would take ten times the memory.
+    axes: Vec<(Tsid, Intervals)>,
 }
 
 impl GtidSet {
@@ -36,7 +36,7 @@ impl GtidSet {
 
     /// Returns the number of GTIDs, saturating at `u64::MAX`.
     pub fn count(&self) -> u64 {
-        let counts = self.axes.values().map(Intervals::count);
+        let counts = self.axes.iter().map(|(_, i)| i.count());
         counts.fold(0, u64::saturating_add)
     }
 
@@ -44,7 +44,7 @@ impl GtidSet {
     /// [`count`](Self::count)s, it is exact even if both of those saturate.
     pub fn count_without(&self, subset: &GtidSet) -> u128 {
         let count = |set: &GtidSet| -> u128 {
-            let counts = set.axes.values().map(|i| u128::from(i.count()));
+            let counts = set.axes.iter().map(|(_, i)| u128::from(i.count()));
             counts.sum()
         };
         count(self) - count(subset)
@@ -52,34 +52,34 @@ impl GtidSet {
 
     /// Estimates the memory that the set takes.
     pub fn memory_bytes(&self) -> usize {
-        // The nodes of the map are about half full, and a list has space for at least four intervals.
+        // A vector may be half empty, and a list has space for at least four intervals.
         const TSID_BYTES: usize = 2 * size_of::<(Tsid, Intervals)>() + 4 * size_of::<Interval>();
         self.axes.len() * TSID_BYTES + self.intervals() * size_of::<Interval>()
     }
 
     /// Returns the number of intervals, which determines the size in memory and on the wire.
     pub fn intervals(&self) -> usize {
-        self.axes.values().map(|i| i.as_slice().len()).sum()
+        self.axes.iter().map(|(_, i)| i.as_slice().len()).sum()
     }
 
     /// Returns the TSIDs in the set, sorted.
     pub fn tsids(&self) -> impl Iterator<Item = Tsid> + '_ {
-        self.axes.keys().copied()
+        self.axes.iter().map(|(tsid, _)| *tsid)
     }
 
     /// Returns the intervals, sorted, as TSID, first number and last number.
     pub fn ranges(&self) -> impl Iterator<Item = (Tsid, u64, u64)> + '_ {
-        self.axes.iter().flat_map(|(&tsid, intervals)| {
+        self.axes.iter().flat_map(|(tsid, intervals)| {
             let list = intervals.as_slice().iter();
-            list.map(move |i| (tsid, i.first, i.last))
+            list.map(move |i| (*tsid, i.first, i.last))
         })
     }
 
     /// Returns the interval if the set has exactly one.
     pub fn as_range(&self) -> Option<(Tsid, u64, u64)> {
-        let (&tsid, intervals) = self.axes.first_key_value()?;
+        let (tsid, intervals) = self.axes.first()?;
         match intervals.as_slice() {
-            [only] if self.axes.len() == 1 => Some((tsid, only.first, only.last)),
+            [only] if self.axes.len() == 1 => Some((*tsid, only.first, only.last)),
             _ => None,
         }
     }
@@ -91,7 +91,7 @@ impl GtidSet {
 
     /// Returns the highest number of this GTID's TSID that is in the set and not after it.
     pub(super) fn last_up_to(&self, gtid: Gtid) -> Option<u64> {
-        let intervals = self.axes.get(&gtid.tsid)?.as_slice();
+        let intervals = self.axis(&gtid.tsid)?.as_slice();
         let begun = intervals.partition_point(|interval| interval.first <= gtid.gno);
         Some(intervals[..begun].last()?.last.min(gtid.gno))
     }
@@ -104,14 +104,14 @@ impl GtidSet {
     }
 
     pub fn contains(&self, gtid: &Gtid) -> bool {
-        let intervals = self.axes.get(&gtid.tsid);
+        let intervals = self.axis(&gtid.tsid);
         intervals.is_some_and(|i| i.contains(gtid.gno))
     }
 
     /// Whether `other` is a subset.
     pub fn contains_set(&self, other: &GtidSet) -> bool {
         other.axes.iter().all(|(tsid, theirs)| {
-            let ours = self.axes.get(tsid);
+            let ours = self.axis(tsid);
             ours.is_some_and(|i| i.contains_all(theirs))
         })
     }
@@ -119,7 +119,7 @@ impl GtidSet {
     /// Whether any GTID is in both.
     pub fn intersects(&self, other: &GtidSet) -> bool {
         other.axes.iter().any(|(tsid, theirs)| {
-            let ours = self.axes.get(tsid);
+            let ours = self.axis(tsid);
             ours.is_some_and(|i| i.intersects(theirs))
         })
     }
@@ -131,7 +131,7 @@ impl GtidSet {
             (1..=GNO_MAX).contains(&gno),
             "transaction number out of range"
         );
-        let intervals = self.axes.entry(tsid).or_default();
+        let intervals = self.axis_mut(tsid);
         if intervals.contains(gno) {
             return false;
         }
@@ -148,56 +148,78 @@ impl GtidSet {
             1 <= first && last <= GNO_MAX,
             "transaction numbers out of range"
         );
-        self.axes.entry(tsid).or_default().add(first, last);
+        self.axis_mut(tsid).add(first, last);
     }
 
     /// Adds all of `other`.
     pub fn union(&mut self, other: &GtidSet) {
-        for (&tsid, theirs) in &other.axes {
-            match self.axes.entry(tsid) {
-                Entry::Occupied(mut ours) => ours.get_mut().union(theirs),
-                Entry::Vacant(place) => {
-                    place.insert(theirs.clone());
-                }
+        let mut added = Vec::new();
+        for (tsid, theirs) in &other.axes {
+            match self.search(tsid) {
+                Ok(at) => self.axes[at].1.union(theirs),
+                Err(_) => added.push((*tsid, theirs.clone())),
             }
+        }
+        if !added.is_empty() {
+            self.axes.append(&mut added);
+            self.axes.sort_by_key(|(tsid, _)| *tsid);
         }
     }
 
     /// Removes all GTIDs that are in `other`.
     pub fn subtract(&mut self, other: &GtidSet) {
-        for (&tsid, theirs) in &other.axes {
-            if let Entry::Occupied(mut ours) = self.axes.entry(tsid) {
-                let left = ours.get().minus(theirs);
-                if left.is_empty() {
-                    ours.remove();
-                } else {
-                    ours.insert(left);
-                }
+        let mut has_empty = false;
+        for (tsid, theirs) in &other.axes {
+            if let Ok(at) = self.search(tsid) {
+                let ours = &mut self.axes[at].1;
+                *ours = ours.minus(theirs);
+                has_empty |= ours.is_empty();
             }
+        }
+        if has_empty {
+            self.axes.retain(|(_, ours)| !ours.is_empty());
         }
     }
 
     /// Returns the GTIDs that are not in `other`.
     pub fn minus(&self, other: &GtidSet) -> GtidSet {
-        let axes = self.axes.iter().map(|(&tsid, ours)| {
-            let left = match other.axes.get(&tsid) {
+        let axes = self.axes.iter().map(|(tsid, ours)| {
+            let left = match other.axis(tsid) {
                 Some(theirs) => ours.minus(theirs),
                 None => ours.clone(),
             };
-            (tsid, left)
+            (*tsid, left)
         });
         GtidSet::from_non_empty(axes)
     }
 
     /// Returns the GTIDs that are in both sets.
     pub fn intersection(&self, other: &GtidSet) -> GtidSet {
-        let both = self.axes.iter().filter_map(|(&tsid, ours)| {
-            let theirs = other.axes.get(&tsid)?;
-            Some((tsid, ours.intersection(theirs)))
+        let both = self.axes.iter().filter_map(|(tsid, ours)| {
+            let theirs = other.axis(tsid)?;
+            Some((*tsid, ours.intersection(theirs)))
         });
         GtidSet::from_non_empty(both)
     }
 
+    fn search(&self, tsid: &Tsid) -> Result<usize, usize> {
+        self.axes.binary_search_by(|(own, _)| own.cmp(tsid))
+    }
+
+    fn axis(&self, tsid: &Tsid) -> Option<&Intervals> {
+        Some(&self.axes[self.search(tsid).ok()?].1)
+    }
+
+    /// The caller must not leave it empty.
+    fn axis_mut(&mut self, tsid: Tsid) -> &mut Intervals {
+        let at = self.search(&tsid).unwrap_or_else(|at| {
+            self.axes.insert(at, (tsid, Intervals::default()));
+            at
+        });
+        &mut self.axes[at].1
+    }
+
+    /// `axes` must be sorted.
     fn from_non_empty(axes: impl Iterator<Item = (Tsid, Intervals)>) -> GtidSet {
         GtidSet {
             axes: axes.filter(|(_, i)| !i.is_empty()).collect(),
