@@ -220,6 +220,8 @@ kinds! {
     DiskFilling: Node,
     /// A sink or a reader token can deliver wrong rows or hidden data, because of a setting.
     CdcUnsafe: Cluster,
+    /// The schema history has reached 80% of one of its limits.
+    SchemaHistoryFilling: Cluster,
 }
 
 impl Kind {

@@ -411,6 +411,13 @@ impl Kind {
                 "A restore may not reach the latest transactions.",
                 "Run `kingbus backups create`. `kingbus backups list` shows which older backups are usable.",
             ),
+            Kind::SchemaHistoryFilling => (
+                "schema-history-filling",
+                Warning,
+                "At the limit, changes can lose their column names, and rules stop following old copies.",
+                "If an upgrade is pending, run `kingbus upgrade finalize`. Otherwise shorten the retention: \
+                 dropped tables are kept until their binlog is purged.",
+            ),
             Kind::ExpiryBlocked => (
                 "expiry-blocked",
                 Warning,

@@ -12,6 +12,7 @@ pub mod injected;
 pub mod invalid;
 pub mod reader;
 pub mod sealed;
+pub mod shared;
 pub mod sql;
 pub mod text;
 pub mod types;

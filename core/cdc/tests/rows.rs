@@ -400,7 +400,8 @@ proptest! {
         for (number, text) in (1..).zip(texts) {
             history.follow(number, &Statement { text: text.into(), ..Statement::default() });
         }
-        prop_assert_eq!(History::decode(&history.encode().expect("short")), Some(history));
+        let stored = history.encode(kingbus_base::version::Version::LAST).expect("short");
+        prop_assert_eq!(History::decode(&stored), Some(history));
     }
 }
 

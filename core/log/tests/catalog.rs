@@ -90,6 +90,7 @@ fn a_history_replaces_only_the_one_that_it_was_made_of() {
             needs: Index(1),
             replaces: entry.map(Index),
             history: vec![1],
+            part: None,
         });
         after(all.map(|new| Command::Schemas {
             by: 1,

@@ -477,6 +477,7 @@ fn after_a_purge_the_disks_get_time_to_report_free_space() {
 /// Stores a schema history that needs the log from entry `needs` on.
 fn history(needs: Index, replaces: Option<Index>) -> Input {
     let new = Some(NewSchemas {
+        part: None,
         needs,
         replaces,
         history: Vec::new(),

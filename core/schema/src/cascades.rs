@@ -1,7 +1,9 @@
 //! Finds the tables whose rows a foreign key action may change.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
+
+use kingbus_base::shared::SharedSet;
 
 use super::charsets::fold_case;
 use super::column::position;
@@ -19,18 +21,8 @@ pub struct Cascade {
     pub may_change_key: bool,
 }
 
-/// The tables that refer to each parent at any time. `None` stands for an unknown parent.
-type Children = BTreeMap<Option<Name>, BTreeSet<Name>>;
-
-/// A cache that is built on first use, and is no part of a history's value.
-#[derive(Clone, Debug, Default, Eq)]
-pub(crate) struct ChildIndex(OnceLock<Arc<Children>>);
-
-impl PartialEq for ChildIndex {
-    fn eq(&self, _: &ChildIndex) -> bool {
-        true
-    }
-}
+/// Each parent with each table that refers to it at any time. `None` stands for an unknown parent.
+pub(crate) type Children = SharedSet<(Option<Name>, Name)>;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum RowChange<'a> {
@@ -107,11 +99,14 @@ impl History {
     pub fn cascades_from_database(&self, database: &str, number: u64) -> BTreeSet<Name> {
         // No table has this name, so it leads only to the children of unknown parents.
         let unnamed = self.key(&(database.to_owned(), String::new()));
-        let from_database = self.child_index().range(Some(unnamed.clone())..);
-        from_database
+        let from_database = self
+            .child_index()
+            .range((Some(unnamed.clone()), Name::default())..);
+        let parents = from_database
             .filter_map(|(parent, _)| parent.as_ref())
-            .take_while(|parent| parent.0 == unnamed.0)
-            .chain([&unnamed])
+            .take_while(|parent| parent.0 == unnamed.0);
+        BTreeSet::from_iter(parents.chain([&unnamed]))
+            .into_iter()
             .flat_map(|parent| self.cascades_from(parent, number))
             .map(|cascade| cascade.table)
             .collect()
@@ -156,9 +151,21 @@ impl History {
 
     pub(crate) fn note_cascade(&mut self, table: &Name) {
         let key = self.key(table);
-        if self.tables.contains_key(&key) && !self.cascading.contains(&key) {
-            Arc::make_mut(&mut self.cascading).insert(key);
-            self.child_index = ChildIndex::default();
+        if !self.cascading.contains(&key)
+            && let Some(states) = self.tables.get(&key).cloned()
+        {
+            self.cascading.insert_mut(key.clone());
+            self.index_states(&key, &states);
+        }
+    }
+
+    /// Keeps the index of children current, given new states of a table.
+    pub(crate) fn index_states(&mut self, child: &Name, states: &[(u64, State)]) {
+        if self.cascading.contains(child)
+            && let Some(mut index) = self.caches.children.take()
+        {
+            self.add_parents(&mut index, child, states);
+            self.caches.children = index.into();
         }
     }
 
@@ -170,7 +177,7 @@ impl History {
         update: impl Fn(Reference) -> Option<Reference>,
     ) {
         let parent = self.key(parent);
-        for child in Arc::clone(&self.cascading).iter() {
+        for child in &Vec::from_iter(self.children(Some(parent.clone())).cloned()) {
             let mut state = self.tracked(child);
             let Some(definition) = state.definition_mut() else {
                 continue;
@@ -235,32 +242,35 @@ impl History {
     }
 
     fn children(&self, parent: Option<Name>) -> impl Iterator<Item = &Name> {
-        self.child_index().get(&parent).into_iter().flatten()
+        let pairs = self
+            .child_index()
+            .range((parent.clone(), Name::default())..);
+        pairs.map_while(move |(other, child)| (*other == parent).then_some(child))
     }
 
     fn child_index(&self) -> &Children {
-        self.child_index
-            .0
-            .get_or_init(|| Arc::new(self.index_children()))
+        self.caches.children.get_or_init(|| {
+            let mut index = Children::default();
+            for child in &self.cascading {
+                let states = self.tables.get(child).map_or(&[][..], Vec::as_slice);
+                self.add_parents(&mut index, child, states);
+            }
+            index
+        })
     }
 
-    fn index_children(&self) -> Children {
-        let mut index = Children::new();
-        for child in self.cascading.iter() {
-            for (_, state) in self.tables.get(child).into_iter().flatten() {
-                if self.has_unknown_parent(child, state) {
-                    index.entry(None).or_default().insert(child.clone());
-                }
-                let Some(definition) = state.definition() else {
-                    continue;
-                };
-                for reference in definition.foreign_keys.references().flatten() {
-                    let parent = Some(self.key(&reference.parent));
-                    index.entry(parent).or_default().insert(child.clone());
-                }
+    fn add_parents(&self, index: &mut Children, child: &Name, states: &[(u64, State)]) {
+        for (_, state) in states {
+            if self.has_unknown_parent(child, state) {
+                index.insert_mut((None, child.clone()));
+            }
+            let Some(definition) = state.definition() else {
+                continue;
+            };
+            for reference in definition.foreign_keys.references().flatten() {
+                index.insert_mut((Some(self.key(&reference.parent)), child.clone()));
             }
         }
-        index
     }
 }
 

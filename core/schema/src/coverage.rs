@@ -205,7 +205,7 @@ impl History {
     /// Returns the unknown tables that streams are likely to wait for, if reading all would be slow.
     pub(crate) fn urgent(&self) -> BTreeSet<Name> {
         let is_urgent =
-            |name: &&Name| self.tables.len() > WRITTEN_MAX && self.awaits(name, u64::MAX);
+            |name: &&Name| self.tables.size() > WRITTEN_MAX && self.awaits(name, u64::MAX);
         self.coverage
             .written
             .keys()

@@ -235,7 +235,7 @@ mod tests {
         for (number, text) in (12..).zip(script.split("; ")) {
             ddl(&mut history, number, text);
         }
-        let history = history.reloaded(6);
+        let history = history.reloaded(8);
         let statement = Statement {
             text: "RENAME TABLE t TO _t_old, _t_new TO t".into(),
             ..Statement::default()

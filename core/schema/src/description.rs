@@ -77,9 +77,10 @@ impl History {
 
     /// Returns the listed tables of a database that may exist at a transaction.
     pub fn tables_in(&self, database: &str, number: u64) -> impl Iterator<Item = &Name> {
-        self.tables
-            .keys()
-            .filter(move |name| name.0 == database && *self.state_at(name, number) != State::Absent)
+        let tables = self.tables.range((database.to_owned(), String::new())..);
+        tables
+            .map_while(move |(name, _)| (name.0 == database).then_some(name))
+            .filter(move |name| *self.state_at(name, number) != State::Absent)
     }
 
     /// Returns the tables that have a cascading foreign key at a transaction.

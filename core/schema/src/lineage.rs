@@ -3,9 +3,7 @@
 //!
 //! Like [renames](super::renames), this belongs to names. These types are [stored](super::stored).
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-
+use kingbus_base::shared::{self, SharedMap};
 use kingbus_base::sql::Token;
 use serde::{Deserialize, Serialize};
 
@@ -13,7 +11,7 @@ use super::cursor::Cursor;
 use super::{Ddl, Name, fold_case};
 
 /// Beyond this, the oldest tenth is forgotten, copies first.
-pub(crate) const ORIGINS_MAX: usize = 200_000;
+pub(crate) const ORIGINS_MAX: usize = 4_000_000;
 
 /// What may precede the name of a column in a clause of `ALTER TABLE`.
 const VERBS: [&str; 8] = [
@@ -32,7 +30,7 @@ const CONSTANTS: [&str; 4] = ["NULL", "TRUE", "FALSE", "CURRENT_TIMESTAMP"];
 
 /// Each origin with its first transaction, by the name of the table in lower case.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Lineage(Arc<BTreeMap<(Name, Origin), u64>>);
+pub(crate) struct Lineage(SharedMap<(Name, Origin), u64>);
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Origin {
@@ -72,7 +70,7 @@ impl Lineage {
     }
 
     pub(crate) fn extend(&mut self, other: &Lineage) {
-        if self.0.is_empty() || Arc::ptr_eq(&self.0, &other.0) {
+        if self.0.is_empty() || self.0.ptr_eq(&other.0) {
             return self.clone_from(other);
         }
         for ((table, origin), number) in other.0.iter() {
@@ -100,17 +98,18 @@ impl Lineage {
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.0.len()
+        self.0.size()
     }
 
     pub(crate) fn renumber(&mut self, renumbered: impl Fn(u64) -> u64) {
-        for number in Arc::make_mut(&mut self.0).values_mut() {
-            *number = renumbered(*number);
-        }
+        let entries = self.0.iter();
+        self.0 = entries
+            .map(|(key, number)| (key.clone(), renumbered(*number)))
+            .collect();
     }
 
     pub(crate) fn retain(&mut self, is_needed: impl Fn(&Name) -> bool) {
-        Arc::make_mut(&mut self.0).retain(|(table, _), _| is_needed(table));
+        shared::retain(&mut self.0, |(table, _), _| is_needed(table));
     }
 
     /// Forgets all but the newest `count` of the origins that are `selected`.
@@ -122,8 +121,9 @@ impl Lineage {
         let mut numbers = Vec::from_iter(entries.map(|(_, number)| *number));
         numbers.sort_unstable();
         if let Some(&last) = numbers.iter().nth_back(count) {
-            Arc::make_mut(&mut self.0)
-                .retain(|(table, origin), number| *number > last || !selected(table, origin));
+            shared::retain(&mut self.0, |(table, origin), number| {
+                *number > last || !selected(table, origin)
+            });
         }
     }
 
@@ -154,14 +154,16 @@ impl Lineage {
         if self.0.get(&key).is_some_and(|first| *first <= number) {
             return;
         }
-        let all = Arc::make_mut(&mut self.0);
-        all.insert(key, number);
-        if all.len() > ORIGINS_MAX {
-            let mut entries = Vec::from_iter(std::mem::take(all));
+        self.0.insert_mut(key, number);
+        if self.len() > ORIGINS_MAX {
+            let all = self.0.clone();
+            let mut entries = Vec::from_iter(&all);
             entries.sort_by_key(|((_, origin), number)| {
-                (matches!(origin, Origin::Input { .. }), *number)
+                (matches!(origin, Origin::Input { .. }), **number)
             });
-            all.extend(entries.into_iter().skip(ORIGINS_MAX / 10));
+            for (key, _) in &entries[..ORIGINS_MAX / 10] {
+                self.0.remove_mut(*key);
+            }
         }
     }
 }

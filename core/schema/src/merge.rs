@@ -38,6 +38,7 @@ impl History {
     pub fn merge(&mut self, snapshot: &Snapshot, began: u64) -> BTreeSet<Name> {
         if std::mem::replace(&mut self.folds_case, snapshot.access.folds_case) != self.folds_case {
             // DDL of this source was applied under the wrong names.
+            self.caches.children.take();
             let tables: Vec<_> = self.tables.keys().cloned().collect();
             tables
                 .iter()
@@ -48,7 +49,7 @@ impl History {
             self.awaits_first_read = false;
             return snapshot.listed.iter().cloned().collect();
         }
-        let mut shown = History::default();
+        let mut shown = self.sibling();
         let flavor = snapshot.access.flavor();
         shown.read(
             flavor,
@@ -67,7 +68,10 @@ impl History {
                 again.insert(name.clone());
             } else if shown.tables.contains_key(&self.key(name)) || self.now(name) == State::Absent
             {
-                let state = State::of(shown.now(name).known().cloned());
+                let state = match shown.now(name) {
+                    known @ State::Known(_) => known,
+                    State::Absent | State::Unknown | State::Presumed(..) => State::Unknown,
+                };
                 self.merge_table(name, state, &snapshot.scope, began);
             }
             if shown.cascading.contains(&self.key(name)) {
@@ -89,8 +93,11 @@ impl History {
                 if self.changed_at(&key) <= began
                     && !self.is_disproved(&key, &State::Absent, &snapshot.scope)
                 {
-                    // While it is unknown, a former child is the target of every possible cascade.
-                    let from = if self.now(&key) == State::Unknown && self.cascading.contains(&key)
+                    // While it is unknown, a former child is the target of every possible cascade. A dropped
+                    // table would get two states with each change of source.
+                    let was_dropped = matches!(self.tables[&key][..], [.., (_, State::Absent), _]);
+                    let from = if self.now(&key) == State::Unknown
+                        && (was_dropped || self.cascading.contains(&key))
                     {
                         self.unchanged_from(&key)
                     } else {
@@ -191,14 +198,6 @@ impl History {
             && self.change(name).is_some_and(|change| change.is_mismatch)
             && without_defaults(before.map_or(&State::Absent, |(_, state)| state))
                 == without_defaults(shown)
-    }
-
-    /// Replaces all states of a listed table from transaction `from` on.
-    fn replace(&mut self, from: u64, key: &Name, state: State) {
-        if let Some(states) = self.tables_mut().get_mut(key) {
-            states.retain(|(number, _)| *number < from);
-            super::history::push(states, from, state);
-        }
     }
 }
 

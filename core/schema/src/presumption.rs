@@ -4,8 +4,9 @@
 //! applied equals what is read, it also names the rows from before the DDL.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-use super::history::State;
+use super::history::{State, States};
 use super::merge::agrees;
 use super::{Definition, History, Name};
 
@@ -29,17 +30,14 @@ impl History {
                 self.set(
                     number,
                     name,
-                    State::Presumed(definition.clone(), name.clone()),
+                    State::Presumed(definition.clone(), Arc::new(name.clone())),
                 );
             }
         }
     }
 
     pub(crate) fn has_presumptions(&self) -> bool {
-        self.tables
-            .values()
-            .flatten()
-            .any(|(_, state)| matches!(state, State::Presumed(..)))
+        self.tables.values().any(has_presumption)
     }
 
     /// Compares the presumed definitions with those of a read that began after transaction `began`.
@@ -88,7 +86,7 @@ impl History {
         if !self.has_presumptions() {
             return;
         }
-        for states in self.tables_mut().values_mut() {
+        self.edit_tables(has_presumption, |states| {
             for (_, state) in states.iter_mut() {
                 if let State::Presumed(definition, origin) = state {
                     match verdict(origin) {
@@ -102,8 +100,14 @@ impl History {
             states.dedup_by(|later, earlier| {
                 later.1 == State::Unknown && earlier.1 == State::Unknown
             });
-        }
+        });
     }
+}
+
+fn has_presumption(states: &States) -> bool {
+    states
+        .iter()
+        .any(|(_, state)| matches!(state, State::Presumed(..)))
 }
 
 fn confirms(shown: &Definition, presumed: &Definition) -> bool {

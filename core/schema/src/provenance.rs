@@ -178,8 +178,10 @@ impl History {
     fn is_new_name(&self, name @ (database, table): &Name) -> bool {
         let exists =
             |original: &str| self.now(&(database.clone(), original.into())) != State::Absent;
+        // A `DROP TABLE IF EXISTS` also lists a table that has never existed.
+        let states = self.tables.get(&self.key(name));
         !self.awaits_first_read
-            && !self.tables.contains_key(&self.key(name))
+            && states.is_none_or(|states| matches!(states[..], [(_, State::Absent)]))
             && !shadow::originals(table).any(exists)
     }
 

@@ -5,18 +5,22 @@
 //! [stored](super::stored).
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
+use kingbus_base::shared::{self, SharedMap};
 use serde::{Deserialize, Serialize};
 
 use super::cursor::Cursor;
 use super::filter::shadow;
 use super::history::State;
-use super::lineage::{Lineage, ORIGINS_MAX, Origin, folded};
+use super::lineage::{Lineage, Origin, folded};
 use super::{Ddl, Definition, History, Name, fold_case};
 
 /// Beyond this, the oldest renames are forgotten, those of tables first.
-const RENAMES_MAX: usize = 10_000;
+pub(crate) const RENAMES_MAX: usize = 1_000_000;
+
+/// From this many renames or origins on, those of tables that are gone are forgotten.
+const RENAMES_KEPT: usize = 5_000;
+const ORIGINS_KEPT: usize = 100_000;
 
 /// Limit on the renames that one comparison of columns adds.
 const INFERRED_MAX: usize = 1_024;
@@ -24,7 +28,7 @@ const INFERRED_MAX: usize = 1_024;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Renames {
     /// Each with its first transaction, by the name of the table in lower case.
-    all: Arc<BTreeMap<(Name, Rename), u64>>,
+    all: SharedMap<(Name, Rename), u64>,
     #[serde(skip)]
     pub(crate) lineage: Lineage,
 }
@@ -97,7 +101,7 @@ impl Renames {
 
     pub fn extend(&mut self, other: &Renames) {
         self.lineage.extend(&other.lineage);
-        if self.all.is_empty() || self.all == other.all {
+        if self.all.is_empty() || self.shares_renames(other) || self.all == other.all {
             return self.all.clone_from(&other.all);
         }
         for ((table, rename), number) in other.all.iter() {
@@ -197,7 +201,11 @@ impl Renames {
 
     /// Whether both are known to have the same renames, without comparing them.
     pub(crate) fn shares_renames(&self, other: &Renames) -> bool {
-        Arc::ptr_eq(&self.all, &other.all)
+        self.all.ptr_eq(&other.all)
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.all.size()
     }
 
     /// Returns a column's name and those that it gets in these tables after transaction `number`, in lower
@@ -237,9 +245,10 @@ impl Renames {
 
     pub(crate) fn renumber(&mut self, renumbered: impl Fn(u64) -> u64) {
         self.lineage.renumber(&renumbered);
-        for number in Arc::make_mut(&mut self.all).values_mut() {
-            *number = renumbered(*number);
-        }
+        let entries = self.all.iter();
+        self.all = entries
+            .map(|(key, number)| (key.clone(), renumbered(*number)))
+            .collect();
     }
 
     /// Whether a table or one of its columns has ever been renamed.
@@ -274,14 +283,14 @@ impl Renames {
         if self.all.get(&key).is_some_and(|first| *first <= number) {
             return;
         }
-        let all = Arc::make_mut(&mut self.all);
-        all.insert(key, number);
-        if all.len() > RENAMES_MAX {
+        let all = &mut self.all;
+        all.insert_mut(key, number);
+        if all.size() > RENAMES_MAX {
             let oldest = all.iter().min_by_key(|((_, rename), number)| {
                 (matches!(rename, Rename::Column { .. }), **number)
             });
             let oldest = oldest.expect("there are many").0.clone();
-            all.remove(&oldest);
+            all.remove_mut(&oldest);
         }
     }
 }
@@ -369,8 +378,7 @@ impl History {
 
     /// Forgets the renames of tables that are gone, so that rotating tables do not displace others.
     pub(crate) fn prune_renames(&mut self) {
-        if self.renames.all.len() < RENAMES_MAX / 2 && self.renames.lineage.len() < ORIGINS_MAX / 2
-        {
+        if self.renames.len() < RENAMES_KEPT && self.renames.lineage.len() < ORIGINS_KEPT {
             return;
         }
         let names = self
@@ -378,7 +386,9 @@ impl History {
             .keys()
             .flat_map(|name| self.renames.former_names(name, u64::MAX).tables);
         let needed: BTreeSet<Name> = names.map(|name| folded(&name)).collect();
-        Arc::make_mut(&mut self.renames.all).retain(|(table, _), _| needed.contains(table));
+        shared::retain(&mut self.renames.all, |(table, _), _| {
+            needed.contains(table)
+        });
         self.renames.lineage.retain(|table| needed.contains(table));
     }
 }

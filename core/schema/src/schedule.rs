@@ -26,6 +26,8 @@ const TEXT_CHARS_MAX: usize = 512;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Conditions {
     generation: u64,
+    /// A history that was too large may fit after an upgrade.
+    cluster_version: u8,
 }
 
 impl Conditions {
@@ -37,6 +39,7 @@ impl Conditions {
             && status.schema.as_ref().is_some_and(|schema| !schema.stopped);
         may_read.then_some(Conditions {
             generation: status.scn.generation(),
+            cluster_version: status.cluster_version,
         })
     }
 }
@@ -203,7 +206,10 @@ mod tests {
     use crate::merge::tests::{ddl, name, read, tracked};
     use crate::{ReadOutlook, snapshot};
 
-    const STREAMING: Option<Conditions> = Some(Conditions { generation: 0 });
+    const STREAMING: Option<Conditions> = Some(Conditions {
+        generation: 0,
+        cluster_version: 7,
+    });
 
     /// Runs a schedule for an hour, and returns the seconds at which it started a read.
     fn hour(

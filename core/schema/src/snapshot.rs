@@ -10,7 +10,7 @@ use kingbus_base::sql::identifier;
 use super::{Access, History, Name};
 
 /// Limit on the text of all definitions.
-const TEXT_BYTES_MAX: usize = 128 << 20;
+const TEXT_BYTES_MAX: usize = 2 << 30;
 
 /// Errors that say nothing about the table: a shutdown, a lock wait timeout, a deadlock and a
 /// killed query.
@@ -95,8 +95,8 @@ impl fmt::Display for SnapshotError {
                 "the source is another kingbus, so column names need binlog_row_metadata = FULL on MySQL"
             }
             SnapshotError::TooLarge => {
-                "the compressed schema exceeds 1 MiB. With MySQL 8.0 or later, set binlog_row_metadata = \
-                 FULL on the source, and run `kingbus schema remove`"
+                "the schema history is too large to store. If an upgrade is pending, run `kingbus upgrade \
+                 finalize`, which raises the limit. Otherwise purge old binlog, which releases dropped tables"
             }
             SnapshotError::Lagging => {
                 "this node is lagging behind the source. Wait until `kingbus status` shows that it has \

@@ -180,6 +180,7 @@ impl Admin {
                             .map(|(at, _)| at),
                     },
                     history: vec![7; rng.below(3_000) as usize],
+                    part: None,
                 };
                 let new = Some(new).filter(|_| rng.chance(700_000));
                 AdminInput::SetSchemas { token, new }

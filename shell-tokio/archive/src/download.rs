@@ -8,7 +8,7 @@ use bytes::{Bytes, BytesMut};
 use futures_util::stream::{self, BoxStream};
 use futures_util::{FutureExt, StreamExt};
 use kingbus_archive::{Backup, Manifest, ObjectKind, ObjectName, Part};
-use kingbus_base::buffers::CHUNK_BYTES_MAX;
+use kingbus_base::version::Version;
 use kingbus_platform::metrics::counters::{ARCHIVE_READ_BYTES, ARCHIVE_READERS};
 use kingbus_platform::metrics::gauge::CountGuard;
 use kingbus_platform::os;
@@ -122,7 +122,7 @@ impl Download {
         };
         let mut download = Download::of_part(bucket, file, ObjectKind::Schemas(part.id), part)?;
         let mut bytes = Vec::new();
-        while bytes.len() <= CHUNK_BYTES_MAX
+        while bytes.len() <= History::bytes_max(Version::LAST)
             && let Some(block) = download.next().await?
         {
             bytes.extend(block);

@@ -1,6 +1,10 @@
 //! Tests column names from the schema history against those that the server writes with FULL row
 //! metadata.
 
+use kingbus_base::fingerprint::Fingerprint;
+use kingbus_harness::cdc::Stage;
+use kingbus_harness::matrix::Versions;
+use kingbus_harness::mysqld::Version;
 use kingbus_harness::topology::Topology;
 use kingbus_harness::{http, wait};
 use mysql::Conn;
@@ -180,4 +184,28 @@ fn slow_history_names_columns_as_the_server_does_through_purges_and_restarts() {
     );
     assert!(schema(&stage, "show").0.contains("shop.t"));
     assert!(schema(&stage, "remove").1 && !schema(&stage, "show").1);
+}
+
+#[test]
+fn history_larger_than_a_raft_entry_reaches_all_nodes() {
+    let flags = ["--binlog-row-metadata=MINIMAL"];
+    let stage = Stage::start("schema-large", 3, Versions::all(Version::V8_4), &flags);
+    stage.run(&["CREATE DATABASE shop"]);
+    // The members do not compress, and take 2 MB in all.
+    let member = |table: u64, nth: u64| {
+        let parts = (0..8_u64).map(|part| format!("{:016x}", Fingerprint::of(&(table, nth, part))));
+        String::from_iter(parts)
+    };
+    for table in 0..80 {
+        let members = Vec::from_iter((0..400).map(|nth| member(table, nth))).join("','");
+        let create = format!("CREATE TABLE shop.t{table} (e ENUM('{members}')) CHARSET latin1");
+        // Only a read can tell the nodes about it.
+        stage.source.run(&["SET sql_log_bin = 0", &create]);
+    }
+    stage.node().succeeds(&["schema", "snapshot"]);
+    let gtid = stage.run(&["INSERT INTO shop.t79 VALUES (400)"]);
+    for node in &stage.cluster.nodes {
+        let lines = node.succeeds(&["changes", "--after=earliest", "--until", &gtid]);
+        assert!(lines.contains(&member(79, 399)), "{lines}");
+    }
 }

@@ -14,7 +14,7 @@ use super::catalog::{Catalog, Command};
 use super::commit_times::CommitTimes;
 use super::index::{BinlogFile, ChunkRow, Content, IndexOp};
 use super::meta::{Change, Meta};
-use super::schemas::{StoredSchemas, Tracking};
+use super::schemas::{SchemaParts, StoredSchemas, Tracking};
 use super::streams::RegistryChange;
 use crate::chunk::Part;
 use crate::members::Members;
@@ -72,6 +72,7 @@ pub struct Applied {
     pub ancestors: Vec<DiskId>,
     /// The location of the schema history.
     pub schemas: Option<StoredSchemas>,
+    pub schema_parts: SchemaParts,
     pub schema_tracking: Tracking,
 }
 

@@ -10,8 +10,11 @@ impl RequestHandler<'_> {
     pub(crate) fn get_schemas(&mut self, token: u64) {
         let applied = &self.node.applied;
         let is_before = |entry| applied.schemas.is_some_and(|kept| kept.needs < entry);
+        let mut spans = applied.schema_parts.stored.clone();
+        spans.extend(applied.schemas.map(|kept| kept.span));
         let schemas = Box::new(Schemas {
             kept: applied.schemas,
+            spans,
             is_lost: is_before(applied.first()),
             is_due: self.node.is_schema_history_old() && self.consensus.is_ready_leader(self.node),
             source: applied.catalog.source.clone(),

@@ -68,6 +68,7 @@ pub(crate) struct Health {
     pub(crate) archive_gap: Option<String>,
     /// The latest report of a leader's schema tracker.
     pub(crate) schema: Option<Box<SchemaReport>>,
+    pub(crate) schema_near_limit: Option<String>,
     pub(crate) cdc: cdc::CdcHealth,
     pub(crate) panics: panics::Panics,
     /// Why archiving is failing, if this node is the leader.

@@ -128,8 +128,8 @@ pub enum AdminInput {
     SetLimits { token: u64, limits: Option<Limits> },
     /// Get the location of the schema history.
     Schemas { token: u64 },
-    /// The schema tracker's report, for the status of all nodes.
-    SchemaReport(Box<SchemaReport>),
+    /// The schema tracker's report, for the status of all nodes, and the limit that the history is close to.
+    SchemaReport(Box<SchemaReport>, Option<String>),
     /// Store this schema history.
     SetSchemas {
         token: u64,

@@ -119,6 +119,7 @@ impl Action {
                 None => (REMOVE, "the cluster-wide retention limits".to_owned()),
             },
             AdminInput::SetSchemas { new, .. } => match new {
+                Some(new) if new.part.is_some_and(|part| !part.is_last) => return None,
                 Some(_) => (("take", "Took"), "a schema snapshot".to_owned()),
                 None => (REMOVE, "the schema history".to_owned()),
             },
@@ -151,7 +152,7 @@ impl Action {
             | AdminInput::CaReport(_)
             | AdminInput::Restore(_)
             | AdminInput::Panics(_)
-            | AdminInput::SchemaReport(_)
+            | AdminInput::SchemaReport(..)
             | AdminInput::CdcReport(_)
             | AdminInput::Place(..)
             | AdminInput::AdoptVersion(_)

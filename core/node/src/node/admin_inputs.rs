@@ -120,7 +120,8 @@ impl Node {
                 self.request_handler().change_consumer(token, change)
             }
             AdminInput::Schemas { token } => self.request_handler().get_schemas(token),
-            AdminInput::SchemaReport(report) => {
+            AdminInput::SchemaReport(report, near_limit) => {
+                self.health.schema_near_limit = near_limit;
                 self.announce(&ControlMessage::Schema(report.clone()));
                 self.health.schema = Some(report);
             }

@@ -147,6 +147,9 @@ impl Reporter<'_> {
             if let Some(text) = archive_gap::alert_text(self.node, self.health) {
                 add(Kind::ArchiveGap, text);
             }
+            if let Some(text) = &self.health.schema_near_limit {
+                add(Kind::SchemaHistoryFilling, text.clone());
+            }
             for (kind, text) in &self.health.backup_alerts {
                 add(*kind, text.clone());
             }

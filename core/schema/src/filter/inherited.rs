@@ -209,7 +209,7 @@ mod tests {
             };
             history.track(number, &statement);
         }
-        history.reloaded(6)
+        history.reloaded(8)
     }
 
     fn selection(tables: &str, columns: &str, history: &History, number: u64) -> Selection {

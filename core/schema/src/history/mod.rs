@@ -1,13 +1,21 @@
 //! Tracks the definitions of all tables over time. Time is the transaction number: the SCN without
 //! its generation.
 
-use std::collections::{BTreeMap, BTreeSet};
+#[cfg(test)]
+mod size_tests;
+mod tables;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use kingbus_base::shared::{SharedMap, SharedSet};
 use kingbus_binlog::Flavor;
 use serde::{Deserialize, Serialize};
 
-use super::cascades::ChildIndex;
+use self::tables::Caches;
+pub(crate) use self::tables::States;
 use super::charsets::fold_case;
 use super::column::position;
 use super::coverage::Coverage;
@@ -20,15 +28,6 @@ use super::foreign_keys::Reference;
 use super::grammar::{Alteration, CharsetOption, SEQUENCE, database_charset};
 use super::renames::Renames;
 use super::statement::{Author, Statement};
-
-/// Maximum number of tracked tables; any others are unknown.
-const TABLES_MAX: usize = 100_000;
-
-/// Maximum number of databases whose completeness is tracked individually.
-const COMPLETE_DATABASES_MAX: usize = 10_000;
-
-/// Maximum versions per table; the oldest are dropped first.
-const VERSIONS_MAX: usize = 1_000;
 
 /// The table definitions from the time the source's schema was read up to `until`. Clones share
 /// their contents until one of them is changed.
@@ -46,17 +45,16 @@ pub struct History {
     pub(crate) is_complete: bool,
     /// The databases for which that is known even without `is_complete`. One that is not in
     /// `databases` does not exist.
-    pub(crate) complete_databases: Arc<BTreeSet<String>>,
+    pub(crate) complete_databases: SharedSet<String>,
     /// The source has logged a temporary table, which it does only in statement format.
     pub(crate) logs_temporary_tables: bool,
     /// Databases and their character sets, as of `until`.
     pub(crate) databases: Arc<BTreeMap<String, Option<String>>>,
-    /// Each table's states in ascending order, with the transaction from which each applies.
-    pub(crate) tables: Arc<BTreeMap<Name, Vec<(u64, State)>>>,
+    pub(crate) tables: SharedMap<Name, States>,
     pub(crate) coverage: Coverage,
     /// The listed tables that have had a cascading foreign key, even if they are unknown now.
     #[serde(skip)]
-    pub(crate) cascading: Arc<BTreeSet<Name>>,
+    pub(crate) cascading: SharedSet<Name>,
     /// `cascading` is incomplete until all tables are read, because the stored form had no foreign keys.
     #[serde(skip)]
     pub(crate) lacks_foreign_keys: bool,
@@ -70,7 +68,7 @@ pub struct History {
     #[serde(skip)]
     pub(crate) awaits_first_read: bool,
     #[serde(skip)]
-    pub(crate) child_index: ChildIndex,
+    pub(crate) caches: Caches,
     #[serde(skip)]
     pub(crate) renames: Renames,
     #[serde(skip)]
@@ -84,7 +82,7 @@ pub(crate) enum State {
     Known(Arc<Definition>),
     /// Unknown until a read [confirms](super::presumption) it. It derives from the former source's
     /// definition of the named table. Only cluster version 5 stores it.
-    Presumed(Arc<Definition>, Name),
+    Presumed(Arc<Definition>, Arc<Name>),
 }
 
 impl State {
@@ -149,7 +147,7 @@ impl History {
             },
         );
         self.is_complete = is_complete;
-        self.complete_databases = Arc::default();
+        self.complete_databases = SharedSet::default();
         let databases = databases
             .iter()
             .map(|(name, charset)| (self.fold(name), Some(charset.clone())));
@@ -367,33 +365,7 @@ impl History {
 
     /// Returns the number of tracked databases and tables.
     pub(crate) fn objects(&self) -> usize {
-        self.databases.len() + self.tables.len()
-    }
-
-    /// Drops the versions that only earlier transactions need.
-    pub fn forget_before(&mut self, number: u64) {
-        let is_stale = |states: &Vec<(u64, State)>| match states[..] {
-            [_, (from, _), ..] => from <= number,
-            _ => matches!(states[..], [(_, State::Absent)]),
-        };
-        if !self.tables.values().any(is_stale) {
-            return;
-        }
-        self.tables_mut().retain(|_, states| {
-            let begun = states.partition_point(|(from, _)| *from <= number);
-            states.drain(..begun.saturating_sub(1));
-            !matches!(states[..], [(_, State::Absent)])
-        });
-        self.prune_facts();
-        self.prune_renames();
-        Arc::make_mut(&mut self.cascading).retain(|key| {
-            let mut states = self.tables.get(key).into_iter().flatten();
-            states.any(|(_, state)| {
-                state
-                    .known()
-                    .is_none_or(|known| known.is_partial || known.has_cascade())
-            })
-        });
+        self.databases.len() + self.tables.size()
     }
 
     /// Adapts the history to an imported log. That log ends with the transaction that the history
@@ -403,17 +375,19 @@ impl History {
         let is_ahead = self.until > last;
         self.reject_presumptions();
         if is_ahead {
-            self.complete_databases = Arc::default();
+            self.complete_databases = SharedSet::default();
         }
-        let listed = self.tables.len();
-        self.tables_mut().retain(|_, states| {
-            states.retain(|(from, _)| !is_ahead || *from <= last);
-            for (from, _) in states.iter_mut() {
-                *from = from.saturating_add(renumbered).saturating_sub(last);
-            }
-            !states.is_empty()
-        });
-        self.is_complete &= self.tables.len() == listed;
+        let listed = self.tables.size();
+        self.edit_tables(
+            |_| true,
+            |states| {
+                states.retain(|(from, _)| !is_ahead || *from <= last);
+                for (from, _) in states.iter_mut() {
+                    *from = from.saturating_add(renumbered).saturating_sub(last);
+                }
+            },
+        );
+        self.is_complete &= self.tables.size() == listed;
         self.renames.renumber(|from| {
             from.min(last)
                 .saturating_add(renumbered)
@@ -510,14 +484,15 @@ impl History {
 
     /// Records that all tables of a database are listed.
     pub(crate) fn set_complete(&mut self, name: &str) {
-        if !self.is_complete && self.complete_databases.len() < COMPLETE_DATABASES_MAX {
+        if !self.is_complete && self.complete_databases.size() < tables::TABLES_MAX {
             let key = self.fold(name);
-            Arc::make_mut(&mut self.complete_databases).insert(key);
+            self.complete_databases.insert_mut(key);
         }
     }
 
     fn set_incomplete(&mut self) {
-        (self.is_complete, self.complete_databases) = (false, Arc::default());
+        self.is_complete = false;
+        self.complete_databases = SharedSet::default();
     }
 
     /// Returns a table's latest state. A presumed table is unknown.
@@ -540,45 +515,7 @@ impl History {
         }
     }
 
-    pub(crate) fn set(&mut self, number: u64, name: &Name, state: State) {
-        let key = self.key(name);
-        if self.tables.len() >= TABLES_MAX && !self.tables.contains_key(&key) {
-            return self.set_incomplete();
-        }
-        let has_cascade = state.known().is_some_and(Definition::has_cascade);
-        push(self.tables_mut().entry(key).or_default(), number, state);
-        if has_cascade {
-            self.note_cascade(name);
-        }
-    }
-
-    pub(crate) fn tables_mut(&mut self) -> &mut BTreeMap<Name, Vec<(u64, State)>> {
-        self.child_index = ChildIndex::default();
-        Arc::make_mut(&mut self.tables)
-    }
-
     pub(crate) fn set_database(&mut self, key: String, charset: Option<String>) {
         Arc::make_mut(&mut self.databases).insert(key, charset);
     }
-
-    /// Sets the state of all tables, or of those in one database.
-    fn set_all(&mut self, number: u64, database: Option<&str>, state: &State) {
-        let database = database.map(|name| self.fold(name));
-        for ((of, _), states) in self.tables_mut() {
-            if database.as_ref().is_none_or(|name| name == of) {
-                push(states, number, state.clone());
-            }
-        }
-    }
 }
-
-pub(crate) fn push(states: &mut Vec<(u64, State)>, number: u64, state: State) {
-    states.pop_if(|(from, _)| *from >= number);
-    if states.last().is_none_or(|(_, last)| *last != state) {
-        states.push((number, state));
-    }
-    states.drain(..states.len().saturating_sub(VERSIONS_MAX));
-}
-
-#[cfg(test)]
-mod tests;

@@ -9,16 +9,23 @@
 //! | 5 | 5 | form 3 and its [`Additions`], without the references, and with only the defaults of keys |
 //! | 6 | 6 | form 4 and a list of [`Field`]s |
 //! | 7 | 6 | form 5 and that list |
+//! | 8 | 7 | form 6 without its tables, and those as a [`Pool`] |
 //!
-//! Only forms 6 and 7 are written.
+//! Cluster version 6 writes form 6 or 7, and later ones form 8.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod pool;
+
+use std::collections::BTreeMap;
 use std::io::Read;
 use std::sync::Arc;
 
 use kingbus_base::buffers::CHUNK_BYTES_MAX;
+use kingbus_base::shared::{SharedMap, SharedSet};
+use kingbus_base::version::Version;
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::pool::FullDefinition;
+use self::pool::Pool;
 use super::column::{Attributes, Column, Family};
 use super::coverage::Coverage;
 use super::cutovers::ShadowAlters;
@@ -31,13 +38,40 @@ use super::indexes::{IndexKind, Indexes, KeyPart};
 use super::lineage::Lineage;
 use super::{Name, Renames};
 
-/// Size limit of a stored form before compression.
-const PLAIN_BYTES_MAX: usize = 32 << 20;
+/// The form that pools the definitions, and the cluster version that introduced it.
+const POOLED: u8 = 8;
+const POOLED_VERSION: Version = Version(7);
+
+/// Cluster version 6 stores only the newest versions of a table, since it repeats equal definitions.
+const UNPOOLED_VERSIONS_MAX: usize = 1_000;
 
 impl History {
-    /// Encodes the history in full, or compactly if that does not fit in one Raft log entry. Returns `None`
-    /// if neither fits.
-    pub fn encode(&self) -> Option<Vec<u8>> {
+    /// Returns the size limit of the stored form. Cluster version 6 keeps it in one Raft log entry.
+    pub fn bytes_max(version: Version) -> usize {
+        if version < POOLED_VERSION {
+            CHUNK_BYTES_MAX
+        } else {
+            128 << 20
+        }
+    }
+
+    /// Encodes the history for a cluster version. Returns `None` if it is too large.
+    pub fn encode(&self, version: Version) -> Option<Vec<u8>> {
+        let mut history = self.clone();
+        if version < POOLED_VERSION {
+            history.edit_tables(
+                |states| states.len() > UNPOOLED_VERSIONS_MAX,
+                |states| drop(states.drain(..states.len() - UNPOOLED_VERSIONS_MAX)),
+            );
+            return history.encode_unpooled();
+        }
+        history.tables = SharedMap::default();
+        let (additions, fields) = (Additions::of(&history), Field::list(self));
+        pack(POOLED, &(history, additions, fields, Pool::of(self)))
+    }
+
+    /// Encodes the history in full, or compactly if that does not fit.
+    fn encode_unpooled(&self) -> Option<Vec<u8>> {
         let mut additions = Additions::of(self);
         let fields = Field::list(self);
         pack(6, &(self, &additions, &fields)).or_else(|| {
@@ -62,10 +96,10 @@ impl History {
         let mut plain = Vec::new();
         let decoder = zstd::Decoder::new(packed).ok()?;
         decoder
-            .take(PLAIN_BYTES_MAX as u64)
+            .take(limits(*form).0 as u64)
             .read_to_end(&mut plain)
             .ok()?;
-        let (mut history, rest) = match form {
+        let (mut history, rest) = match *form {
             1 => {
                 let history = postcard::from_bytes::<HistoryV1>(&plain).ok()?.into();
                 return Some(History {
@@ -73,7 +107,7 @@ impl History {
                     ..history
                 });
             }
-            2 | 4 | 6 => postcard::take_from_bytes(&plain).ok()?,
+            2 | 4 | 6 | POOLED => postcard::take_from_bytes(&plain).ok()?,
             3 | 5 | 7 => {
                 let ((stored, coverage), rest): ((HistoryV1, _), _) =
                     postcard::take_from_bytes(&plain).ok()?;
@@ -99,10 +133,15 @@ impl History {
             _ => postcard::take_from_bytes(rest).ok()?,
         };
         additions.restore(&mut history);
-        let fields = match form {
-            6 | 7 => postcard::from_bytes(rest).ok()?,
-            _ => vec![Field::LacksLineage],
+        let (fields, rest) = match *form {
+            6 | 7 | POOLED => postcard::take_from_bytes(rest).ok()?,
+            _ => (vec![Field::LacksLineage], rest),
         };
+        if *form == POOLED {
+            postcard::from_bytes::<Pool>(rest)
+                .ok()?
+                .restore(&mut history)?;
+        }
         for field in fields {
             field.restore(&mut history);
         }
@@ -142,7 +181,7 @@ impl Field {
 struct Additions {
     /// Those of all definitions, in their stored order.
     references: Vec<Option<Reference>>,
-    cascading: Arc<BTreeSet<Name>>,
+    cascading: SharedSet<Name>,
     renames: Renames,
     /// For each definition, in their stored order.
     has_generated: Vec<bool>,
@@ -159,6 +198,8 @@ impl Additions {
             .values()
             .flatten()
             .filter_map(|(_, state)| state.definition());
+        let definitions = Vec::from_iter(definitions);
+        let definitions = definitions.iter();
         let references = definitions
             .clone()
             .flat_map(|definition| definition.foreign_keys.references());
@@ -182,18 +223,19 @@ impl Additions {
         let mut references = self.references.into_iter();
         let mut has_generated = self.has_generated.into_iter();
         let mut defaults = self.defaults.into_iter();
-        for (name, states) in history.tables_mut() {
-            for (_, state) in states {
-                let Some(definition) = state.definition_mut() else {
+        for name in Vec::from_iter(history.tables.keys().cloned()) {
+            for (_, state) in history.tables.get_mut(&name).expect("it is listed") {
+                let Some(shared) = state.definition_mut() else {
                     continue;
                 };
-                let definition = Arc::make_mut(definition);
+                let definition = Arc::make_mut(shared);
                 definition.has_generated = has_generated.next().unwrap_or_default();
                 definition.set_defaults(defaults.next().flatten());
                 for slot in definition.foreign_keys.references_mut() {
                     *slot = references.next().flatten();
-                    Arc::make_mut(&mut self.cascading).insert(name.clone());
+                    self.cascading.insert_mut(name.clone());
                 }
+                history.caches.share(shared);
             }
         }
         history.cascading = self.cascading;
@@ -207,7 +249,17 @@ fn pack(form: u8, history: &impl Serialize) -> Option<Vec<u8>> {
     let plain = postcard::to_stdvec(history).expect("it has no type that cannot be encoded");
     let mut bytes = vec![form];
     zstd::stream::copy_encode(&plain[..], &mut bytes, 0).expect("writing to a vector cannot fail");
-    (plain.len() <= PLAIN_BYTES_MAX && bytes.len() <= CHUNK_BYTES_MAX).then_some(bytes)
+    let (plain_bytes_max, bytes_max) = limits(form);
+    (plain.len() <= plain_bytes_max && bytes.len() <= bytes_max).then_some(bytes)
+}
+
+/// Returns a form's size limits before and after compression.
+fn limits(form: u8) -> (usize, usize) {
+    if form == POOLED {
+        (1 << 30, History::bytes_max(POOLED_VERSION))
+    } else {
+        (32 << 20, CHUNK_BYTES_MAX)
+    }
 }
 
 #[derive(Serialize, Deserialize)]
@@ -267,7 +319,7 @@ impl From<HistoryV1> for History {
             folds_case: stored.folds_case,
             is_complete: stored.is_complete,
             databases: stored.databases,
-            tables: Arc::new(tables.collect()),
+            tables: tables.collect(),
             coverage: Coverage::after(None, stored.until),
             ..History::default()
         }
@@ -360,7 +412,7 @@ impl From<StateV1> for State {
 
 #[cfg(test)]
 impl History {
-    /// Returns the history as it is read back from form 1, 2, 4 or 6.
+    /// Returns the history as it is read back from form 1, 2, 4, 6 or 8.
     pub(crate) fn reloaded(&self, form: u8) -> History {
         let bytes = match form {
             1 => pack(1, &HistoryV1::from(self)),
@@ -370,7 +422,8 @@ impl History {
                 pack(2, &certain)
             }
             4 => pack(4, &(self, Additions::of(self))),
-            _ => self.encode(),
+            6 => self.encode(Version(6)),
+            _ => self.encode(POOLED_VERSION),
         };
         History::decode(&bytes.expect("small")).expect("valid")
     }

@@ -42,7 +42,7 @@ impl Requests {
             | AdminInput::CaReport(_)
             | AdminInput::Restore(_)
             | AdminInput::Panics(_)
-            | AdminInput::SchemaReport(_)
+            | AdminInput::SchemaReport(..)
             | AdminInput::CdcReport(_)
             | AdminInput::Place(..)
             | AdminInput::AdoptVersion(_)

@@ -17,7 +17,7 @@ use kingbus_store::node::handle::NodeHandle;
 use kingbus_store::node::mariadb;
 use tokio::time::{Instant, sleep};
 
-use super::tracker::{SchemaTracker, status, write};
+use super::tracker::{SchemaTracker, status};
 
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -73,9 +73,10 @@ impl SchemaTracker {
                 multi_statements: true,
                 like: None,
             };
-            let client = SqlClient::connect(&source, &self.keys, &node.host.logins, options)
+            let mut client = SqlClient::connect(&source, &self.keys, &node.host.logins, options)
                 .await
                 .map_err(|failure| failure.text)?;
+            client.allow_large_results();
             let mut session = Session {
                 tracker: self,
                 node,
@@ -220,13 +221,14 @@ impl Session<'_> {
         }
         let again = Arc::make_mut(&mut history).merge(snapshot, began.number());
         let replaces = kept.map_or(NO_HISTORY, |kept| kept.entry);
-        write(
-            node,
-            &history,
-            &before,
-            (self.requester == Requester::Leader).then_some(replaces),
-        )
-        .await?;
+        tracker
+            .write(
+                node,
+                &history,
+                &before,
+                (self.requester == Requester::Leader).then_some(replaces),
+            )
+            .await?;
         Ok((history, again))
     }
 

@@ -2,6 +2,7 @@
 //! that hangs cannot delay the rewrites that purges wait for.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use kingbus_api::refusal::Refusal;
@@ -18,7 +19,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
 use super::snapshot::Requester;
-use super::tracker::{SchemaTracker, status, write};
+use super::tracker::{SchemaTracker, status};
 
 /// Minimum interval between rewrites of the history.
 const REWRITE_INTERVAL: Duration = Duration::from_millis(500);
@@ -84,7 +85,8 @@ impl SchemaTracker {
         let before = status(node).await?;
         match self.current(node).await? {
             Some(history) => {
-                write(node, &history, &before, schemas.kept.map(|kept| kept.entry)).await
+                self.write(node, &history, &before, schemas.kept.map(|kept| kept.entry))
+                    .await
             }
             // It was lost to a purge, and the next read replaces it.
             None => Ok(()),
@@ -122,7 +124,7 @@ impl AutomaticReads<'_> {
                         error: Some(text.to_string()),
                         ..SchemaReport::default()
                     };
-                    self.node.report_schema(report).await;
+                    self.node.report_schema(report, None).await;
                     self.changes.wait_until(Instant::now() + RETRY_DELAY).await;
                 }
             }
@@ -160,7 +162,9 @@ impl AutomaticReads<'_> {
             .schedule
             .report(history.as_deref(), tracker.source_traits(node).await?);
         self.log(&report);
-        node.report_schema(report).await;
+        let stored_percent = tracker.stored_percent.load(Ordering::Relaxed);
+        let near_limit = history.and_then(|history| history.near_limit(stored_percent));
+        node.report_schema(report, near_limit).await;
         let Some(read) = read else {
             return Ok(false);
         };

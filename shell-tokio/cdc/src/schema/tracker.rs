@@ -2,6 +2,7 @@
 //! [`Tracker`] and [`Draft`] make the decisions.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use kingbus_api::dump::{DumpRequest, ReaderKind};
 use kingbus_api::refusal::Refusal;
@@ -27,6 +28,8 @@ pub struct SchemaTracker {
     tracker: Mutex<Tracker>,
     /// Held from fetching the history until its successor is stored.
     pub(crate) writing: Mutex<()>,
+    /// The size of the history that this node last tried to store, as a share of the limit.
+    pub(crate) stored_percent: AtomicUsize,
 }
 
 impl SchemaTracker {
@@ -36,6 +39,7 @@ impl SchemaTracker {
             dumps,
             keys,
             writing: Mutex::default(),
+            stored_percent: AtomicUsize::default(),
             tracker: Mutex::default(),
         }
     }
@@ -49,7 +53,12 @@ impl SchemaTracker {
     /// Returns the history up to the end of the store, or `None` if none is kept.
     pub async fn current(&self, requests: &NodeHandle) -> Result<Option<Arc<History>>, Refusal> {
         let mut tracker = self.tracker.lock().await;
-        let Schemas { kept, is_lost, .. } = requests.schemas().await?;
+        let Schemas {
+            kept,
+            spans,
+            is_lost,
+            ..
+        } = requests.schemas().await?;
         let lost_before = match is_lost {
             true => Some(status(requests).await?.first_scn),
             false => None,
@@ -59,7 +68,7 @@ impl SchemaTracker {
             kept,
         ) {
             (Lookup::Missing, _) | (_, None) => return Ok(None),
-            (Lookup::Load, Some(kept)) => (self.load(kept.span).await?, kept.entry),
+            (Lookup::Load, Some(kept)) => (self.load(&spans).await?, kept.entry),
             (Lookup::Cached(draft), Some(kept)) => (draft, kept.entry),
         };
         let history = self.catch_up(requests, draft).await?;
@@ -101,12 +110,18 @@ impl SchemaTracker {
         Ok(current)
     }
 
-    async fn load(&self, span: Span) -> Result<Draft, Refusal> {
-        let body = self.dumps.entry(span).await.unwrap_or_default();
-        let history = match Command::decode(&body, Version::LAST) {
-            Ok(Command::Schemas { new: Some(new), .. }) => History::decode(&new.history),
-            _ => None,
+    async fn load(&self, spans: &[Span]) -> Result<Draft, Refusal> {
+        let read = async {
+            let mut bytes = Vec::new();
+            for span in spans {
+                match Command::decode(&self.dumps.entry(*span).await?, Version::LAST) {
+                    Ok(Command::Schemas { new: Some(new), .. }) => bytes.extend(new.history),
+                    _ => return None,
+                }
+            }
+            History::decode(&bytes)
         };
+        let history = read.await;
         let history = history.ok_or_else(|| {
             Refusal::unavailable("this node cannot read the schema history. Use another node")
         })?;
@@ -148,24 +163,40 @@ impl SchemaTracker {
         }
         Ok(catch_up.finish())
     }
+
+    /// Stores the history, which must cover everything applied as of `status`.
+    pub(crate) async fn write(
+        &self,
+        requests: &NodeHandle,
+        history: &History,
+        status: &Status,
+        replaces: Option<Index>,
+    ) -> Result<(), SnapshotError> {
+        let version = Version(status.cluster_version);
+        let bytes = history.encode(version);
+        let percent =
+            (bytes.as_ref()).map_or(100, |bytes| 100 * bytes.len() / History::bytes_max(version));
+        self.stored_percent.store(percent, Ordering::Relaxed);
+        let needs = Index(status.applied);
+        let mut has_parts = false;
+        for new in NewSchemas::split(&bytes.ok_or(SnapshotError::TooLarge)?, needs, replaces) {
+            has_parts = new.part.is_some();
+            requests.set_schemas(Some(new)).await?;
+        }
+        if has_parts
+            && requests
+                .schemas()
+                .await?
+                .kept
+                .is_none_or(|kept| kept.needs != needs)
+        {
+            let text = "another node was storing the schema history at the same time. Try again";
+            return Err(SnapshotError::Unavailable(text.to_owned()));
+        }
+        Ok(())
+    }
 }
 
 pub(crate) async fn status(requests: &NodeHandle) -> Result<Box<Status>, Refusal> {
     requests.current_status().await
-}
-
-/// Stores the history, which must cover everything applied as of `status`.
-pub(crate) async fn write(
-    requests: &NodeHandle,
-    history: &History,
-    status: &Status,
-    replaces: Option<Index>,
-) -> Result<(), SnapshotError> {
-    let history = history.encode();
-    let new = NewSchemas {
-        needs: Index(status.applied),
-        replaces,
-        history: history.ok_or(SnapshotError::TooLarge)?,
-    };
-    Ok(requests.set_schemas(Some(new)).await?)
 }

@@ -10,6 +10,7 @@ use kingbus_archive::{
     Step, Transfer, check_chain, check_owner,
 };
 use kingbus_archive_storage::{Bucket, Listing, ObjectFault};
+use kingbus_base::version::Version;
 use kingbus_binlog::gtid::{GtidSet, Uuid};
 use kingbus_binlog::scn::Scn;
 use kingbus_node::io::ListedFile;
@@ -265,8 +266,9 @@ impl Rounds {
         file: Manifest,
         mode: PutMode,
     ) -> Result<(), ArchiverError> {
+        let version = Version(self.shared.node.current_status().await?.cluster_version);
         let history = match self.shared.schemas.current(&self.shared.node).await {
-            Ok(history) => history.and_then(|history| history.encode()),
+            Ok(history) => history.and_then(|history| history.encode(version)),
             Err(text) if self.archiver.requires_schemas() => {
                 return Err(files.failed(&file, text.into()));
             }

@@ -400,11 +400,11 @@ impl NodeHandle {
     }
 
     /// Publishes the schema tracker's report in the status of all nodes.
-    pub async fn report_schema(&self, report: SchemaReport) {
+    pub async fn report_schema(&self, report: SchemaReport, near_limit: Option<String>) {
         // A node that has stopped has no status.
         let _ = self
             .inbox
-            .admin(AdminInput::SchemaReport(Box::new(report)))
+            .admin(AdminInput::SchemaReport(Box::new(report), near_limit))
             .await;
     }
 

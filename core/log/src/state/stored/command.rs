@@ -57,7 +57,13 @@ impl Command {
             Command::Consume { by, number, change } => {
                 second(v2::Command::Consume { by, number, change })
             }
+            Command::Schemas {
+                by,
+                number,
+                new: Some(new),
+            } if new.part.is_some() => seventh(v6::Command::Schemas { by, number, new }),
             Command::Schemas { by, number, new } => {
+                let new = new.map(Into::into);
                 second(v2::Command::Schemas { by, number, new })
             }
             Command::ChangeFailover { by, number, change } => change_failover(by, number, &change),

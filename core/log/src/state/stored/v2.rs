@@ -18,7 +18,7 @@ use crate::members;
 use crate::state::consumers::{ConsumerChange, Consumers};
 use crate::state::failover_state::{self, Server, Switch, Targets};
 use crate::state::meta::LastTransaction;
-use crate::state::schemas::{NewSchemas, StoredSchemas};
+use crate::state::schemas::{self, StoredSchemas};
 use crate::state::{applied, base, catalog, index};
 
 #[derive(Serialize, Deserialize)]
@@ -156,6 +156,34 @@ pub enum Command {
         number: u64,
         new: Option<NewSchemas>,
     },
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct NewSchemas {
+    needs: Index,
+    replaces: Option<Index>,
+    history: Vec<u8>,
+}
+
+impl From<schemas::NewSchemas> for NewSchemas {
+    fn from(of: schemas::NewSchemas) -> NewSchemas {
+        NewSchemas {
+            needs: of.needs,
+            replaces: of.replaces,
+            history: of.history,
+        }
+    }
+}
+
+impl From<NewSchemas> for schemas::NewSchemas {
+    fn from(is: NewSchemas) -> schemas::NewSchemas {
+        schemas::NewSchemas {
+            needs: is.needs,
+            replaces: is.replaces,
+            history: is.history,
+            part: None,
+        }
+    }
 }
 
 impl From<&applied::Applied> for Applied {
@@ -433,7 +461,11 @@ impl From<Command> for catalog::Command {
             Command::SetClusterVersion(version) => catalog::Command::SetClusterVersion(version),
             Command::Refuse(refusal) => catalog::Command::Refuse(refusal.into()),
             Command::Skip(gtids) => catalog::Command::Skip(gtids),
-            Command::Schemas { by, number, new } => catalog::Command::Schemas { by, number, new },
+            Command::Schemas { by, number, new } => catalog::Command::Schemas {
+                by,
+                number,
+                new: new.map(Into::into),
+            },
             Command::Identify(identity) => catalog::Command::Identify(identity.into()),
             Command::Follow { by, number, follow } => {
                 catalog::Command::Follow { by, number, follow }

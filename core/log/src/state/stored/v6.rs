@@ -19,6 +19,7 @@ use crate::state::cdc::CdcChange;
 use crate::state::failover_state::{FailoverChange, PolicyUpdate, Server};
 use crate::state::former_streams::FormerStreams;
 use crate::state::safeguards::{Quarantine, SafeguardChange, Safeguards};
+use crate::state::schemas::{NewSchemas, SchemaParts};
 use crate::state::stale_tables::EarlierReasons;
 use crate::state::streams::RegistryChange;
 use crate::state::verification::{ChannelCa, ServerCa};
@@ -44,6 +45,7 @@ enum Field {
     ArchiveGap(String),
     SnapshotTables(BTreeMap<String, String>),
     FormerStreams(FormerStreams),
+    SchemaParts(SchemaParts),
 }
 
 /// What a state and its base have in addition to version 2.
@@ -102,6 +104,11 @@ pub enum Command {
         number: u64,
         change: AccountChange,
     },
+    Schemas {
+        by: u64,
+        number: u64,
+        new: NewSchemas,
+    },
 }
 
 impl Field {
@@ -121,7 +128,10 @@ impl Field {
             | Field::SinkTopics(_)
             | Field::SemiSyncExpected => Version(6),
             Field::ServerCas(_) | Field::ChannelCas(_) => CAS_VERSION,
-            Field::ArchiveGap(_) | Field::SnapshotTables(_) | Field::FormerStreams(_) => Version(7),
+            Field::ArchiveGap(_)
+            | Field::SnapshotTables(_)
+            | Field::FormerStreams(_)
+            | Field::SchemaParts(_) => Version(7),
         }
     }
 
@@ -148,6 +158,7 @@ impl Field {
             BTreeMap::from_iter(deliveries.map(|(sink, one)| (sink.clone(), one.topics.clone())));
         topics.retain(|_, topics| !topics.is_empty());
         let snapshot_tables = applied.catalog.cdc.snapshot_tables.clone();
+        let parts = applied.schema_parts.clone();
         let fields = [
             (expected_voters > 0).then_some(Field::ExpectedVoters(expected_voters)),
             (!maintenance.is_empty()).then_some(Field::Maintenance(maintenance)),
@@ -166,6 +177,7 @@ impl Field {
             archive_gap.map(Field::ArchiveGap),
             (!snapshot_tables.is_empty()).then_some(Field::SnapshotTables(snapshot_tables)),
             (!former_streams.is_empty()).then_some(Field::FormerStreams(former_streams)),
+            (parts != SchemaParts::default()).then_some(Field::SchemaParts(parts)),
         ];
         let fields: Vec<Field> = fields.into_iter().flatten().collect();
         assert!(
@@ -194,6 +206,7 @@ impl Field {
             Field::ChannelCas(cas) => safeguards.channel_cas = cas,
             Field::ArchiveGap(file) => safeguards.archive_gap = Some(file),
             Field::FormerStreams(streams) => safeguards.former_streams = streams,
+            Field::SchemaParts(parts) => applied.schema_parts = parts,
             Field::SnapshotTables(tables) => applied.catalog.cdc.snapshot_tables = tables,
             Field::EarlierReasons(reasons) => applied.catalog.cdc.set_earlier_reasons(reasons),
             Field::SinkTopics(mut topics) => {
@@ -279,6 +292,10 @@ impl From<Command> for catalog::Command {
             }
             Command::Account { by, number, change } => {
                 catalog::Command::Account { by, number, change }
+            }
+            Command::Schemas { by, number, new } => {
+                let new = Some(new);
+                catalog::Command::Schemas { by, number, new }
             }
         }
     }

@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use anyhow::{Context as _, Result, anyhow};
 use clap::Args;
 use kingbus_api::streams::DEFAULT;
+use kingbus_base::version::Version;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_host::ArchiveId;
 use kingbus_platform::config::Config;
@@ -119,9 +120,9 @@ async fn import(files: &Files, config: &Config, identity: &Identity) -> Result<G
         Err(error) => Err(error),
     };
     // `begin` has waited for the newest cluster version.
-    let schemas = schemas.and_then(|history| history.encode());
+    let schemas = schemas.and_then(|history| history.encode(Version::LAST));
     let copied = match (copied, schemas) {
-        (Ok(()), Some(history)) => node.set_schemas(history).await,
+        (Ok(()), Some(history)) => node.set_schemas(&history).await,
         (copied, _) => copied,
     };
     let executed = node.end().await;

@@ -186,17 +186,16 @@ impl OfflineNode {
     }
 
     /// Stores an encoded schema history that covers everything imported.
-    pub(super) async fn set_schemas(&mut self, history: Vec<u8>) -> Result<()> {
+    pub(super) async fn set_schemas(&mut self, history: &[u8]) -> Result<()> {
         let is_applied = |this: &mut OfflineNode| this.status().applied == this.status().last;
         self.until(is_applied).await?;
         let needs = Index(self.status().applied);
-        let new = Some(NewSchemas {
-            needs,
-            replaces: None,
-            history,
-        });
-        self.step(Input::Admin(AdminInput::SetSchemas { token: 0, new }));
-        self.until(|this| this.status().applied > needs.0).await
+        for new in NewSchemas::split(history, needs, None).map(Some) {
+            let applied = self.status().applied;
+            self.step(Input::Admin(AdminInput::SetSchemas { token: 0, new }));
+            self.until(|this| this.status().applied > applied).await?;
+        }
+        Ok(())
     }
 
     /// Removes the source, stops the disk and returns the executed GTID set.
