@@ -37,7 +37,9 @@ pub use self::facts::{add_facts, statements_for_facts};
 pub use self::order::CascadeOrder;
 pub use self::plan::column_name::ColumnName;
 pub use self::plan::{Plan, Planner};
-pub use self::script::{Forecast, Script, Statement, Statements};
+pub use self::script::{
+    Forecast, SET_ROLLBACK, SET_STATEMENTS, Script, Section, Statement, Statements,
+};
 pub use self::server::ServerState;
 
 /// What to undo among the tables of a stream. The stream continues after it, to find later DDL.

@@ -7,6 +7,7 @@ mod keys;
 mod random;
 mod scenarios;
 mod sessions;
+mod sets;
 
 use std::fs::{self, File};
 use std::process::Command;

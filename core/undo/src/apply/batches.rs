@@ -64,6 +64,7 @@ impl<'a> Batches<'a> {
     pub fn new(plan: &'a Plan, batch_size: usize) -> Batches<'a> {
         let mut script = Script::new(plan);
         script.put_guards();
+        script.use_sets();
         Batches {
             plan,
             script,
@@ -82,8 +83,14 @@ impl<'a> Batches<'a> {
         self.script.setup()
     }
 
-    pub fn output(&mut self) -> &mut Statements {
-        self.script.output()
+    /// Whether the output has this size, and taking it would not cut a set short.
+    pub fn has_output(&mut self, bytes: usize) -> bool {
+        self.script.output().text.len() >= bytes && self.script.set_len() <= 1
+    }
+
+    pub fn take_output(&mut self) -> Statements {
+        self.script.end_set();
+        std::mem::take(self.script.output())
     }
 
     pub fn processed(&self) -> u64 {
@@ -115,7 +122,7 @@ impl<'a> Batches<'a> {
     pub fn skip(&mut self, line: Option<&[u8]>) {
         self.take(line);
         self.script.end_transaction();
-        self.output().clear();
+        self.script.output().clear();
         self.written.drain(..self.written.len().saturating_sub(1));
     }
 
@@ -164,6 +171,17 @@ impl<'a> Batches<'a> {
         };
         *count += 1;
         format!("{start} {}", printable(text))
+    }
+
+    /// Explains the error of a set that cannot be rolled back alone, as after a deadlock.
+    pub fn refused_set(code: u16, message: &str) -> StatementError {
+        match code {
+            CHECK_FAILED => StatementError::LostSession,
+            _ => StatementError::Check(format!(
+                "The server returned error {code}: {}",
+                printable(message)
+            )),
+        }
     }
 
     /// Explains the error of a statement that came after this many row changes.

@@ -27,6 +27,8 @@ pub(crate) struct Table {
     pub(crate) generated: Vec<usize>,
     /// The columns that identify a row: the key, or else all writable ones.
     pub(crate) identity: Vec<usize>,
+    /// The unique index on exactly the key, if the server has one.
+    pub(crate) key_index: Option<String>,
     pub(crate) parents: Vec<Reference>,
     pub(crate) children: Vec<Children>,
     /// Whether it is restored with `foreign_key_checks = 0`.
@@ -70,6 +72,7 @@ impl Table {
             flags: usage.logged.flags,
             columns,
             identity: if key.is_empty() { &writable } else { key }.clone(),
+            key_index: key_index(usage, facts),
             writable,
             generated,
             parents: schema.parents(usage),
@@ -361,6 +364,19 @@ impl Table {
     pub(crate) fn stores_values_as_given(&self) -> bool {
         !self.may_fire_triggers && !self.may_have_changed && !self.stores_local_time()
     }
+}
+
+fn key_index(usage: &Usage, facts: &TableFacts) -> Option<String> {
+    let logged = &usage.logged;
+    let on_key = facts.indexes.iter().filter(|(_, index)| {
+        let positions = index.columns.iter().map(|column| logged.position(column));
+        index.is_unique
+            && !logged.key.is_empty()
+            && positions.eq(logged.key.iter().copied().map(Some))
+    });
+    // Any other can be invisible.
+    let (name, _) = on_key.max_by_key(|(name, _)| *name == "PRIMARY")?;
+    Some(name.clone())
 }
 
 pub(crate) fn table_label((database, table): &Name) -> String {

@@ -164,17 +164,6 @@ impl<'a> Change<'a> {
             ..
         } = &self.table.columns[column];
         let literal = self.row.literal(column, image);
-        let put_text = |out: &mut String, charset: &str, bytes: &str| {
-            put!(
-                out,
-                "CAST(CONVERT(",
-                name,
-                " USING ",
-                charset,
-                ") AS BINARY) <=> ",
-                bytes
-            )
-        };
         if literal == "NULL" {
             // A VECTOR rejects `<=>`. For other types, `IS NULL` can match a zero date or the last insert ID.
             return match (value_type, class) {
@@ -185,45 +174,93 @@ impl<'a> Change<'a> {
         if let Some(document) = literal.strip_prefix('~') {
             return put!(out, "CAST(CAST(", name, " AS CHAR) AS JSON) <=> ", document);
         }
-        if let Type::Enum(members) = value_type
-            && let Some(member) = member(members, literal)
-        {
-            return put_text(out, "utf8mb4", member);
+        if let Type::Set(members) = value_type {
+            put!(
+                out,
+                "(BIT_COUNT(CAST(",
+                name,
+                " AS UNSIGNED)) <=> BIT_COUNT(",
+                literal,
+                ")"
+            );
+            subset(members, literal)
+                .for_each(|member| put!(out, " AND FIND_IN_SET(", member, ", ", name, ")"));
+            return out.push(')');
         }
+        self.put_compared_column(out, column, image);
+        out.push_str(" <=> ");
+        self.put_compared_value(out, column, image);
+    }
+
+    /// Whether that condition compares the two following expressions, and the value is a plain literal.
+    pub(super) fn is_compared_plainly(&self, column: usize, image: Image) -> bool {
+        let literal = self.row.literal(column, image);
+        !matches!(self.table.columns[column].value_type, Type::Set(_))
+            && (literal.starts_with("X'")
+                || literal.starts_with(|c: char| c.is_ascii_digit() || c == '-' || c == '\''))
+    }
+
+    pub(super) fn put_compared_column(&self, out: &mut String, column: usize, image: Image) {
+        let Column {
+            name,
+            class,
+            value_type,
+            ..
+        } = &self.table.columns[column];
+        let mut put_text = |charset: &str| {
+            put!(
+                out,
+                "CAST(CONVERT(",
+                name,
+                " USING ",
+                charset,
+                ") AS BINARY)"
+            )
+        };
         match (value_type, class) {
+            _ if self.member(column, image).is_some() => put_text("utf8mb4"),
             (
                 Type::Text {
                     charset: Some(charset),
                 },
                 _,
-            ) => put_text(out, charset, literal),
-            (Type::Set(members), _) => {
-                put!(
-                    out,
-                    "(BIT_COUNT(CAST(",
-                    name,
-                    " AS UNSIGNED)) <=> BIT_COUNT(",
-                    literal,
-                    ")"
-                );
-                subset(members, literal)
-                    .for_each(|member| put!(out, " AND FIND_IN_SET(", member, ", ", name, ")"));
-                out.push(')');
-            }
+            ) => put_text(charset),
             // MySQL would round the literal to the column's precision.
-            (Type::Time, _) => put!(
-                out,
-                "CAST(",
-                name,
-                " AS TIME(6)) <=> CAST(",
-                literal,
-                " AS TIME(6))"
-            ),
-            (_, Class::Bytes) => put!(out, "CAST(", name, " AS BINARY) <=> ", literal),
-            (_, Class::Members) => put!(out, "CAST(", name, " AS UNSIGNED) <=> ", literal),
-            (_, Class::Timestamp | Class::Other) => {
-                put!(out, name, " <=> ");
-                self.put_value(out, column, image);
+            (Type::Time, _) => put!(out, "CAST(", name, " AS TIME(6))"),
+            (_, Class::Bytes) => put!(out, "CAST(", name, " AS BINARY)"),
+            (_, Class::Members) => put!(out, "CAST(", name, " AS UNSIGNED)"),
+            (_, Class::Timestamp | Class::Other) => put!(out, name),
+        }
+    }
+
+    pub(super) fn put_compared_value(&self, out: &mut String, column: usize, image: Image) {
+        let Column {
+            class, value_type, ..
+        } = &self.table.columns[column];
+        let literal = self.row.literal(column, image);
+        match (value_type, class) {
+            (Type::Time, _) => put!(out, "CAST(", literal, " AS TIME(6))"),
+            (Type::Enum(_), _) => put!(out, self.member(column, image).unwrap_or(literal)),
+            (Type::Text { charset: Some(_) }, _) | (_, Class::Bytes | Class::Members) => {
+                put!(out, literal)
+            }
+            (_, Class::Timestamp | Class::Other) => self.put_value(out, column, image),
+        }
+    }
+
+    /// Returns the literal of an ENUM's member.
+    fn member(&self, column: usize, image: Image) -> Option<&'a str> {
+        match &self.table.columns[column].value_type {
+            Type::Enum(members) => member(members, self.row.literal(column, image)),
+            _ => None,
+        }
+    }
+
+    /// Appends the assignments that keep an UPDATE from setting the other automatic timestamps.
+    pub(super) fn put_pinned(&self, out: &mut String) {
+        for (at, column) in self.table.columns.iter().enumerate() {
+            if column.is_pinned && !self.changed.contains(&at) {
+                put!(out, ", ", &column.name, " = ", &column.name);
             }
         }
     }

@@ -98,6 +98,20 @@ pub(super) fn put_update(writer: &mut Writer, change: &Change<'_>, shortened: &C
     }
 }
 
+/// Whether a change can leave or remove a mark.
+pub(super) fn is_updated_by(change: &Change<'_>) -> bool {
+    [Image::Old, Image::New].into_iter().any(|image| {
+        let references = change
+            .table
+            .children
+            .iter()
+            .map(|children| &children.reference);
+        let mut internal = references.filter(|reference| reference.is_internal);
+        row_token(change, image).is_some()
+            || internal.any(|reference| reference.changed_token(&change.row, image).is_some())
+    })
+}
+
 /// A deleted parent that somebody else has restored can have its children back.
 fn put_is_back(out: &mut String, change: &Change<'_>) {
     out.push_str("@undo_skip IS NULL");

@@ -1,4 +1,5 @@
-//! Writes the SQL of an undo. A printed script and `--apply` run the same statements.
+//! Writes the SQL of an undo. A printed script and `--apply` have the same statements, and `--apply` first
+//! tries to run them as [sets](set).
 
 pub(crate) mod change;
 mod dangling;
@@ -11,6 +12,7 @@ mod read_back;
 mod references;
 mod reversal;
 mod session;
+mod set;
 mod watch;
 mod writer;
 
@@ -24,8 +26,10 @@ pub use self::forecast::Forecast;
 use self::group::{Group, Member};
 use self::reversal::Reversal;
 use self::session::UTC;
+use self::set::Set;
+pub use self::set::{SET_ROLLBACK, SET_STATEMENTS};
 use self::watch::Watch;
-pub use self::writer::{Statement, Statements};
+pub use self::writer::{Section, Statement, Statements};
 use self::writer::{Writer, put};
 use crate::line::Image;
 use crate::plan::foreign_keys::KeyChange;
@@ -38,6 +42,8 @@ pub struct Script<'a> {
     plan: &'a Plan,
     writer: Writer,
     group: Group,
+    /// `None` if the changes are not gathered in sets.
+    set: Option<Set>,
     /// From the `W` lines of the next row.
     missing_parents: Vec<u64>,
     /// Checked at the end of the group.
@@ -138,6 +144,7 @@ impl<'a> Script<'a> {
             plan,
             writer: Writer::new(0),
             group: Group::default(),
+            set: None,
             missing_parents: Vec::new(),
             group_references: PendingReferences::default(),
             unchecked_references: PendingReferences::default(),
@@ -146,6 +153,24 @@ impl<'a> Script<'a> {
             has_marks: plan.options.on_conflict != OnConflict::Stop,
             has_foreign_key_checks: true,
             has_default_zone: true,
+        }
+    }
+
+    /// Offers sets from now on, unless a failed one cannot be rolled back, or rows need their own time zones.
+    pub(crate) fn use_sets(&mut self) {
+        let is_possible = self.plan.is_transactional() && !self.plan.uses_local_time;
+        self.set = is_possible.then(Set::default);
+    }
+
+    /// Returns the number of changes in the set that is still open.
+    pub(crate) fn set_len(&self) -> usize {
+        self.set.as_ref().map_or(0, Set::len)
+    }
+
+    /// Must be called before the output is taken.
+    pub(crate) fn end_set(&mut self) {
+        if let Some(set) = &mut self.set {
+            set.end(&mut self.writer, self.plan);
         }
     }
 
@@ -197,6 +222,7 @@ impl<'a> Script<'a> {
 
     /// Writes the checks before a commit, and returns the session to its initial settings.
     pub(crate) fn end_transaction(&mut self) {
+        self.end_set();
         self.set_foreign_key_checks(true);
         self.set_time_zone(BTreeSet::new());
         self.watch.put_checks(&mut self.writer);
@@ -210,7 +236,7 @@ impl<'a> Script<'a> {
             .group
             .add(change, line, std::mem::take(&mut self.missing_parents))
         {
-            self.put_change(change, line, false, Pass::Only);
+            self.put_single(change, line);
         } else if self.group.is_complete() && !self.group.is_too_large() {
             // A resumed run must be able to stop at the same changes, whatever its `--on-conflict`.
             self.end_group();
@@ -220,10 +246,26 @@ impl<'a> Script<'a> {
         }
     }
 
+    /// Writes a change that is in no group.
+    fn put_single(&mut self, change: &Change<'_>, line: &[u8]) {
+        let is_plain = self.set.is_some()
+            && self.has_foreign_key_checks
+            && Set::may_include(change, line)
+            && !(self.has_marks && marks::is_updated_by(change))
+            && self.blockers(change, Pass::Only).is_empty();
+        let start = self.writer.position();
+        self.put_change(change, line, false, Pass::Only);
+        match &mut self.set {
+            Some(set) if is_plain => set.add(&mut self.writer, change, line, start),
+            Some(_) | None => self.end_set(),
+        }
+    }
+
     fn end_group(&mut self) {
         if self.group.is_empty() {
             return;
         }
+        self.end_set();
         let members = std::mem::take(&mut self.group).members;
         if self.plan.options.on_conflict == OnConflict::Stop || members.is_empty() {
             self.put_members(&members, Pass::Only);

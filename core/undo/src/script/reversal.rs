@@ -139,11 +139,7 @@ impl Reversal<'_> {
                 put!(out, change.name(column), " = DEFAULT")
             });
         }
-        for (at, column) in change.table.columns.iter().enumerate() {
-            if column.is_pinned && !change.changed().any(|changed| changed == at) {
-                put!(out, ", ", &column.name, " = ", &column.name);
-            }
-        }
+        change.put_pinned(out);
         self.end_with_current_row(writer);
     }
 

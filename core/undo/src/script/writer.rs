@@ -7,6 +7,7 @@
 //! quotes it when it refuses.
 
 use std::fmt::Write;
+use std::ops::Range;
 
 /// Appends strings. It is several times as fast as `write!`.
 macro_rules! put {
@@ -19,6 +20,23 @@ pub(super) use put;
 pub struct Statements {
     pub text: String,
     statements: Vec<Statement>,
+    /// The SQL of each [set](super::set), and the statements that it stands for.
+    sets: Vec<(String, Range<usize>)>,
+}
+
+/// Consecutive statements.
+#[derive(Debug)]
+pub struct Section<'a> {
+    /// SQL to try first. If it succeeds, the packets are left out.
+    pub set: Option<&'a str>,
+    pub packets: Vec<(&'a str, &'a [Statement])>,
+}
+
+/// A position between two statements.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Position {
+    statements: usize,
+    pub(super) step: u64,
 }
 
 #[derive(Debug)]
@@ -48,13 +66,37 @@ impl Statements {
     pub fn clear(&mut self) {
         self.text.clear();
         self.statements.clear();
+        self.sets.clear();
     }
 
     /// Splits the text into parts that exceed this size by at most one statement.
     pub fn packets(&self, bytes: usize) -> Vec<(&str, &[Statement])> {
+        self.packets_of(0..self.statements.len(), bytes)
+    }
+
+    /// Splits the text where sets start and end, and then into [`packets`](Self::packets).
+    pub fn sections(&self, bytes: usize) -> Vec<Section<'_>> {
+        let section = |set, range| Section {
+            set,
+            packets: self.packets_of(range, bytes),
+        };
+        let mut sections = Vec::new();
+        let mut next = 0;
+        for (sql, range) in &self.sets {
+            sections.push(section(None, next..range.start));
+            sections.push(section(Some(sql.as_str()), range.clone()));
+            next = range.end;
+        }
+        sections.push(section(None, next..self.statements.len()));
+        sections
+    }
+
+    fn packets_of(&self, range: Range<usize>, bytes: usize) -> Vec<(&str, &[Statement])> {
         let mut packets = Vec::new();
-        let mut start = 0;
-        let mut rest = &self.statements[..];
+        let mut start = self.statements[..range.start]
+            .last()
+            .map_or(0, |last| last.end);
+        let mut rest = &self.statements[range];
         while !rest.is_empty() {
             let count = rest
                 .len()
@@ -81,6 +123,19 @@ impl Writer {
 
     pub(super) fn is_live(&self) -> &str {
         &self.is_live
+    }
+
+    pub(super) fn position(&self) -> Position {
+        Position {
+            statements: self.out.statements.len(),
+            step: self.step,
+        }
+    }
+
+    /// Adds SQL that has the effect of the statements between two positions, unless it fails.
+    pub(super) fn add_set(&mut self, start: Position, end: Position, sql: String) {
+        assert!(end.statements <= self.out.statements.len());
+        self.out.sets.push((sql, start.statements..end.statements));
     }
 
     /// Returns the text, to continue the current statement.

@@ -2,8 +2,8 @@
 
 use anyhow::{Result, anyhow};
 use kingbus_sql_client::Reply;
-use kingbus_undo::Plan;
 use kingbus_undo::apply::{Action, Apply, Batches, Event, Progress, Witness};
+use kingbus_undo::{Plan, SET_ROLLBACK, SET_STATEMENTS, Statement};
 use serde_json::json;
 
 use super::server::Server;
@@ -99,7 +99,7 @@ impl Applier<'_> {
             let line = self.spool.pop()?;
             has_lines = line.is_some();
             self.batches.take(line);
-            if self.batches.output().text.len() >= PACKET_BYTES {
+            if self.batches.has_output(PACKET_BYTES) {
                 self.flush()?;
             }
         }
@@ -123,8 +123,30 @@ impl Applier<'_> {
     }
 
     fn flush(&mut self) -> Result<()> {
-        let output = std::mem::take(self.batches.output());
-        for (sql, statements) in output.packets(PACKET_BYTES) {
+        for section in self.batches.take_output().sections(PACKET_BYTES) {
+            match section.set {
+                Some(sql) if self.try_set(sql)? => {}
+                Some(_) | None => self.send(section.packets)?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns false if the set has failed, and has been rolled back.
+    fn try_set(&mut self, sql: &str) -> Result<bool> {
+        let replies = self.server.execute_all(sql, SET_STATEMENTS)?;
+        let Some((Reply::Error { code, message }, earlier)) = replies.split_last() else {
+            return Ok(true);
+        };
+        // Without its own savepoint, the rollback would also take back the set before it.
+        if earlier.is_empty() || self.server.execute(SET_ROLLBACK).is_err() {
+            return Err(Batches::refused_set(*code, message).into());
+        }
+        Ok(false)
+    }
+
+    fn send(&mut self, packets: Vec<(&str, &[Statement])>) -> Result<()> {
+        for (sql, statements) in packets {
             let replies = self.server.execute_all(sql, statements.len())?;
             for (statement, reply) in statements.iter().zip(replies) {
                 match reply {
