@@ -58,6 +58,8 @@ pub enum Event {
     Purged(String),
     /// The archive's position in the Raft log changed, or was removed.
     ArchivePosition(Option<Scn>),
+    /// Whether the readers of a backlog are now slowed down, because commits are delayed.
+    ReadersPaced(bool),
     /// This node is the leader and should rewrite the schema history.
     SchemaHistoryDue,
     /// A command for the schema history was applied. Emitted before any later binlog is served.

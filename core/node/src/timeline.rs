@@ -71,6 +71,7 @@ impl Observer {
             | Event::GapAnnounced { .. }
             | Event::StreamsChanged
             | Event::SchemaHistoryDue
+            | Event::ReadersPaced(_)
             | Event::DiskChanged { .. }
             | Event::PurgeBlocked(_)
             | Event::Corrupt(_)

@@ -11,13 +11,17 @@ use kingbus_archive::{Manifest, Next, Replay, RetainedStart};
 use kingbus_archive_storage::{Archive, ArchiveError, Bucket, Download};
 use kingbus_base::budget::Reservation;
 use kingbus_store::node::handle::{NODE_UNRESPONSIVE, NodeHandle};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 use tracing::info;
 
 use crate::feed::ArchiveSink;
 
 /// Memory of a dump from the archive: the client's credit, and a block in each stage before that.
 const DUMP_BYTES: usize = 7 << 20;
+
+/// While commits are delayed, a dump rests this many times as long as each block took, up to the limit.
+const REST_MULTIPLE: u32 = 3;
+const REST_MAX: Duration = Duration::from_secs(4);
 
 /// Sends a client the requested transactions that only the archive has. Returns the request for the
 /// remainder, or `None` if the archive is not involved.
@@ -77,7 +81,7 @@ pub(crate) async fn serve_archived(
                 };
                 let to = (to, &*reserved.insert(memory));
                 info!("{client} is reading {} from the archive", file.name);
-                let sent = send(&mut replay, (&seen.bucket, &file), heartbeat, to).await;
+                let sent = send(&mut replay, (&seen.bucket, &file), heartbeat, to, requests).await;
                 sent.map_err(|error| match error {
                     _ if !error.is_lost() => unavailable(error.to_string()),
                     ArchiveError::Content(error) => (DumpError::DataLost, error.to_string()),
@@ -97,11 +101,19 @@ async fn send(
     (bucket, file): (&Bucket, &Arc<Manifest>),
     heartbeat: Duration,
     (to, memory): (&ArchiveSink, &Arc<Reservation>),
+    node: &NodeHandle,
 ) -> Result<(), ArchiveError> {
     let mut download = Download::new(bucket, file)?;
     let mut due = Instant::now() + heartbeat;
+    let mut rested = Instant::now();
     loop {
-        let mut coming = pin!(download.next());
+        let mut coming = pin!(async {
+            if node.events.are_readers_paced() {
+                sleep(REST_MAX.min(rested.elapsed() * REST_MULTIPLE)).await;
+            }
+            rested = Instant::now();
+            download.next().await
+        });
         let block = loop {
             if heartbeat.is_zero() {
                 break coming.await;

@@ -212,7 +212,8 @@ impl Node {
         // Sampled once per tick, not per message: every envelope carries it to the leader.
         self.peers.set_own_needs(self.readers.replicas.needs());
         self.replication_handler().report_pending_term();
-        self.dump_handler().tick();
+        let has_saturated_link = self.replication.links().is_any_saturated();
+        self.dump_handler().tick(has_saturated_link);
         if self.state.now.0.is_multiple_of(URGENT_PROBE_TICKS)
             && self.readers.replicas.is_any_ahead()
         {

@@ -10,6 +10,7 @@ use serde::Serialize;
 
 use super::cursor::{Cursor, CursorEffect, CursorUsage, View};
 use super::freshness::Freshness;
+use super::pacing::{self, BACKLOG_MS_MIN, Pacing, Progress};
 use crate::consensus::Consensus;
 use crate::disk_reads::Reads;
 use crate::ingest::Ingest;
@@ -21,6 +22,8 @@ use crate::state::{Effects, NodeState};
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct Replicas {
     pub(super) cursors: BTreeMap<ReplicaId, Cursor>,
+    pacing: Pacing,
+    is_paced: bool,
 }
 
 impl Replicas {
@@ -228,7 +231,8 @@ impl DumpHandler<'_> {
         }
     }
 
-    pub(crate) fn tick(&mut self) {
+    pub(crate) fn tick(&mut self, has_saturated_link: bool) {
+        self.pace(has_saturated_link);
         let mut effects = Vec::new();
         let mut cursors = std::mem::take(&mut self.replicas.cursors);
         for (replica, cursor) in &mut cursors {
@@ -236,6 +240,39 @@ impl DumpHandler<'_> {
             self.execute(*replica, cursor, &mut effects);
         }
         self.replicas.cursors = cursors;
+    }
+
+    fn pace(&mut self, has_saturated_link: bool) {
+        let (now, applied) = (self.node.now, &self.node.applied);
+        let bytes = self.replicas.pacing.tick(Progress {
+            now,
+            last: self.consensus.log().last(),
+            applied: applied.index,
+            log_bytes: applied.log_bytes,
+            has_saturated_link,
+        });
+        // Without a quorum or during a failover, commits wait for something else, perhaps for a reader.
+        let is_failing_over = applied.catalog.failover_state.intents.operation.is_some();
+        let bytes = bytes.filter(|_| self.freshness.serves() && !is_failing_over);
+        if std::mem::replace(&mut self.replicas.is_paced, bytes.is_some()) != bytes.is_some() {
+            self.out
+                .push_back(Effect::Event(Event::ReadersPaced(bytes.is_some())));
+        } else if bytes.is_none() {
+            return;
+        }
+        let has_backlog = |cursor: &Cursor| {
+            cursor.request.reader != ReaderKind::Background
+                && cursor.caught_up_at.after_ms(BACKLOG_MS_MIN) <= now
+        };
+        let cursors = &mut self.replicas.cursors;
+        let readers = cursors
+            .values()
+            .filter(|cursor| has_backlog(cursor))
+            .count();
+        let share = bytes.map(|bytes| pacing::share(bytes, readers));
+        for cursor in cursors.values_mut() {
+            cursor.allow(share.filter(|_| has_backlog(cursor)));
+        }
     }
 
     fn execute(

@@ -19,6 +19,7 @@ pub type Filter = fn(&Event) -> bool;
 pub struct Subscriptions {
     all: Mutex<Vec<(Filter, Weak<Notify>)>>,
     is_caught_up: AtomicBool,
+    are_readers_paced: AtomicBool,
     schema_changes: AtomicU64,
 }
 
@@ -42,6 +43,9 @@ impl Subscriptions {
             self.is_caught_up
                 .store(matches!(event, Event::CaughtUp), Ordering::Release);
         }
+        if let Event::ReadersPaced(is_paced) = event {
+            self.are_readers_paced.store(*is_paced, Ordering::Relaxed);
+        }
         if let Event::SchemaHistoryChanged = event {
             self.schema_changes.fetch_add(1, Ordering::Release);
         }
@@ -56,6 +60,11 @@ impl Subscriptions {
     /// Whether the node has emitted [`Event::CaughtUp`] under its current leader.
     pub fn is_caught_up(&self) -> bool {
         self.is_caught_up.load(Ordering::Acquire)
+    }
+
+    /// Returns the state from the last [`Event::ReadersPaced`].
+    pub fn are_readers_paced(&self) -> bool {
+        self.are_readers_paced.load(Ordering::Relaxed)
     }
 
     /// Returns how often the node has emitted [`Event::SchemaHistoryChanged`].

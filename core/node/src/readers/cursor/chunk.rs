@@ -213,6 +213,7 @@ impl Cursor {
         let len = head.len() as i64 + body.map_or(0, |body| i64::from(body.len()));
         if len > 0 {
             self.credit -= len;
+            self.allowance = self.allowance.map(|bytes| bytes - len);
             self.in_flight.sent(len as u64);
             self.last_sent = view.now;
             effects.push(CursorEffect::Send { head, body });

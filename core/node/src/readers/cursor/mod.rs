@@ -161,6 +161,8 @@ pub(crate) struct Cursor {
     /// The transactions of the entry at `next`, if some of them must be skipped.
     pub(crate) table: Option<Vec<Transaction>>,
     credit: i64,
+    /// The bytes that it may still send, while it is [paced](super::pacing).
+    allowance: Option<i64>,
     in_flight: InFlight,
     /// The GTIDs sent in this dump, if it started from a GTID set.
     sent: Option<Sent>,
@@ -213,6 +215,7 @@ impl Cursor {
             announced_scn: None,
             table: None,
             credit: REPLICA_CREDIT_BYTES as i64,
+            allowance: None,
             in_flight: InFlight::default(),
             sent: Some(Sent::default()),
             has_more: false,
@@ -322,6 +325,13 @@ impl Cursor {
         self.in_flight.drained(bytes);
     }
 
+    /// Adds to its allowance. `None` ends the pacing.
+    pub(crate) fn allow(&mut self, bytes: Option<u64>) {
+        let left = self.allowance.unwrap_or(0);
+        let added = bytes.map(|bytes| left.saturating_add_unsigned(bytes));
+        self.allowance = added.map(|bytes| bytes.min(REPLICA_CREDIT_BYTES as i64));
+    }
+
     /// Advances as far as the credit and the loaded data allow.
     pub(crate) fn advance(&mut self, view: &View<'_>, effects: &mut Vec<CursorEffect>) {
         if !self.foreign_domains.is_empty() {
@@ -368,6 +378,9 @@ impl Cursor {
         }
         if self.next > view.visible() {
             return self.end_step(view, effects);
+        }
+        if self.allowance.is_some_and(|bytes| bytes <= 0) {
+            return Step::Wait;
         }
         if self.skipped_rows == CURSOR_SKIPPED_ROWS_MAX {
             return self.ask_ahead(view, effects);
