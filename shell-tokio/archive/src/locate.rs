@@ -12,9 +12,6 @@ use kingbus_store::node::handle::{NODE_UNRESPONSIVE, NodeHandle};
 
 use super::{Archive, Download};
 
-/// Maximum number of server UUIDs and tags in a GTID set whose last transaction is looked up.
-const TSIDS_MAX: usize = 64;
-
 /// A transaction is recognized within this many bytes of its start.
 const GTID_EVENT_BYTES_MAX: u64 = 4_096;
 
@@ -101,25 +98,34 @@ impl Archive {
         requests: &NodeHandle,
         gtids: &GtidSet,
     ) -> Result<FoundTransaction, Refusal> {
-        let invalid = |text: &str| Refusal::new(ErrorCode::InvalidRequest, text);
-        if gtids.tsids().count() > TSIDS_MAX {
-            return Err(invalid(
-                "the GTID set has too many server UUIDs: give its last GTID",
-            ));
-        }
-        let mut candidates: Vec<Gtid> = Vec::new();
-        for (tsid, _, gno) in gtids.ranges() {
-            candidates.pop_if(|previous| previous.tsid == tsid);
-            candidates.push(Gtid { tsid, gno });
-        }
-        let mut last: Result<FoundTransaction, _> = Err(invalid("the GTID set is empty"));
-        for gtid in candidates {
-            last = match (last, self.find(requests, SearchKey::Gtid(gtid)).await) {
-                (Ok(last), Ok(found)) if last.scn > found.scn => Ok(last),
-                // A purged transaction precedes all that are stored.
-                (last, Err(purged)) if purged.code == ErrorCode::Purged => last.or(Err(purged)),
-                (_, found) => Ok(found?),
-            };
+        let purged = requests.current_status().await?.purged;
+        let mut later = gtids.clone();
+        let mut last = Err(Refusal::new(
+            ErrorCode::InvalidRequest,
+            "the GTID set is empty",
+        ));
+        // A transaction that is found rules out all earlier ones, and the stored ones are quicker to find.
+        while let Some((tsid, _, gno)) = {
+            later
+                .minus(&purged)
+                .ranges()
+                .last()
+                .or(later.ranges().last())
+        } {
+            match self
+                .find(requests, SearchKey::Gtid(Gtid { tsid, gno }))
+                .await
+            {
+                Ok(found) => {
+                    later.subtract(&found.before);
+                    last = Ok(found);
+                }
+                Err(refusal) if refusal.code == ErrorCode::Purged => last = last.or(Err(refusal)),
+                Err(refusal) => return Err(refusal),
+            }
+            let mut done = GtidSet::new();
+            done.add_range(tsid, 1, gno);
+            later.subtract(&done);
         }
         last
     }

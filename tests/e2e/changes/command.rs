@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use kingbus_harness::cdc::Stage;
 use kingbus_harness::kingbus::Cluster;
 use kingbus_harness::matrix::Versions;
 use kingbus_harness::mysqld::Version;
@@ -104,4 +105,25 @@ fn prints_each_row_once_across_failing_nodes_and_a_restart() {
     };
     assert_eq!([rest(&["--save=false"]), rest(&["--save"])], [[5_002]; 2]);
     wait_saved(&cluster);
+}
+
+#[test]
+fn gtid_set_of_many_former_sources_is_a_position() {
+    let stage = Stage::start("many-sources", 1, Versions::all(Version::V8_4), &[]);
+    stage.run(&["CREATE DATABASE d", "CREATE TABLE d.t (n INT)"]);
+    // The order of the UUIDs is not that of their transactions.
+    let gtid = |n: u32| format!("{:08x}-1111-1111-1111-111111111111:1", n * 37 % 100 + 1);
+    let mut executed = String::new();
+    for n in 0..100 {
+        let insert = format!("INSERT INTO d.t VALUES ({n})");
+        stage
+            .source
+            .run(&[&format!("SET gtid_next = '{}'", gtid(n)), &insert]);
+        if n == 89 {
+            executed = stage.source.executed();
+        }
+    }
+    stage.catch_up();
+    let found = stage.node().succeeds(&["find", &executed]);
+    assert!(found.contains(&gtid(89)), "{found}");
 }
