@@ -6,7 +6,7 @@
 
 use kingbus_base::backoff::Backoff;
 
-use super::{Contents, LogState, ObjectKind, ObjectName, Recovery, Round};
+use super::{Contents, LogState, ObjectKind, ObjectName, Recovery, Round, listing_schedule};
 
 /// Delay after a failed round. It doubles up to the limit while an upload keeps failing, since each
 /// attempt transfers the file again.
@@ -41,6 +41,15 @@ pub enum Cleanup {
     Expired,
     /// A later upload has replaced the objects, or theirs has never finished.
     Superseded,
+}
+
+impl Cleanup {
+    /// Whether these deletions may be made only after a current listing of the backups.
+    pub fn depends_on_backups(self, names: &[ObjectName]) -> bool {
+        names
+            .iter()
+            .any(|name| self == Cleanup::Expired || !name.is_binlog())
+    }
 }
 
 impl Archiver {
@@ -164,6 +173,13 @@ impl Archiver {
         names
     }
 
+    /// Records that everything that was due has expired. All nodes then list the whole archive, so the next
+    /// expiry waits as long as such a listing does.
+    pub fn expired(&mut self, contents: &Contents, now_ms: u64) {
+        let interval_ms = listing_schedule::interval_ms(contents);
+        self.deletes_from_ms[Cleanup::Expired as usize] = now_ms + interval_ms;
+    }
+
     /// Records that the storage refused a delete.
     pub fn delete_failed(&mut self, cleanup: Cleanup, now_ms: u64) {
         self.deletes_from_ms[cleanup as usize] = now_ms + DELETE_RETRY_MS;
@@ -189,9 +205,7 @@ fn assert_deletable(name: &ObjectName, cleanup: Cleanup, contents: &Contents, lo
                 "a closed file or a finished backup is never superseded: {name}"
             );
             let manifest = contents.all().get(&name.file);
-            let is_in_use = manifest.is_some_and(|manifest| {
-                manifest.object() == *name || manifest.objects().any(|(object, _)| object == *name)
-            });
+            let is_in_use = manifest.is_some_and(|manifest| manifest.refers_to(name));
             assert!(
                 !is_in_use,
                 "a file's current manifest and its objects are kept: {name}"

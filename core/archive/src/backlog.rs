@@ -39,6 +39,10 @@ impl Backlog {
     /// position in the Raft log is used.
     pub fn among(files: &[ListedFile], listing: Option<&Contents>, log: &LogState) -> Backlog {
         let mut backlog = Backlog::default();
+        let (log, files) = match listing {
+            Some(contents) => log.skip_archived(contents, files),
+            None => (log.clone(), files),
+        };
         for (listed, _, number) in log.closed(files) {
             let is_archived = match listing {
                 Some(contents) => log.is_archived(contents, listed, number),

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::ops::Range;
 use std::sync::Arc;
 
 use kingbus_binlog::gtid::GtidSet;
@@ -93,6 +94,10 @@ pub struct Contents {
     inaccessible: Vec<String>,
     /// The files whose manifest is cold, and whose data exists.
     cold: BTreeSet<String>,
+    /// The files with objects that their manifest does not name.
+    untidy: Vec<Arc<Manifest>>,
+    /// The files with an object that is newer than their manifest.
+    modified: Vec<Arc<Manifest>>,
     recoverable: Option<Recoverable>,
     backups: Backups,
     /// When the newest object was written, in Unix seconds.
@@ -100,10 +105,10 @@ pub struct Contents {
 }
 
 impl Contents {
-    /// Returns the manifests that have to be read. Those of a file that has since been closed do
+    /// Whether an object is a manifest that has to be read. Those of a file that has since been closed do
     /// not, and neither does the start of a backup that has finished.
-    pub fn manifests_among(objects: &Objects) -> impl Iterator<Item = (&ObjectName, &Object)> {
-        objects.iter().filter(|(name, _)| match name.kind {
+    pub fn must_read(name: &ObjectName, objects: &Objects) -> bool {
+        match name.kind {
             ObjectKind::PartialManifest(_) => {
                 !objects.contains_key(&ObjectName::new(&name.file, ObjectKind::Manifest))
             }
@@ -119,7 +124,7 @@ impl Contents {
             | ObjectKind::Checked
             | ObjectKind::Corrupt(_)
             | ObjectKind::Settings(_) => false,
-        })
+        }
     }
 
     /// Evaluates a listing. `unreadable` are the objects in which a download has found corruption.
@@ -129,33 +134,41 @@ impl Contents {
         unreadable: &BTreeSet<ObjectName>,
     ) -> Contents {
         let written_us = objects.values().map(|object| object.written_us).max();
-        let mut contents = Contents {
-            objects,
-            written_s: written_us.unwrap_or(0) / 1_000_000,
-            ..Contents::default()
-        };
+        let mut contents = Contents::default();
+        contents.extend(objects, manifests, unreadable);
+        contents.finish(written_us.unwrap_or(0))
+    }
+
+    /// Adds the manifests of backups, or of files that follow all the others.
+    pub(super) fn extend<'a>(
+        &mut self,
+        objects: Objects,
+        manifests: impl IntoIterator<Item = (&'a ObjectName, &'a ManifestRead)>,
+        unreadable: &BTreeSet<ObjectName>,
+    ) {
+        self.objects = objects;
         let (mut closed, mut partials) = (Vec::new(), Vec::new());
         for (name, read) in manifests {
             match read {
-                _ if !name.is_binlog() => contents.backups.add(name, read, &contents.objects),
+                _ if !name.is_binlog() => self.backups.add(name, read, &self.objects),
                 ManifestRead::Valid(file) if file.is_partial() => partials.push(file.clone()),
                 ManifestRead::Valid(file) => {
-                    let found = contents.corruption_in(file, unreadable);
-                    contents.add_corruption(found);
+                    let found = self.corruption_in(file, unreadable);
+                    self.add_corruption(found);
                     closed.push(file.clone());
                 }
                 // Without its data, nothing shows that kingbus wrote it.
-                ManifestRead::Corrupt(reason) if contents.has_data_of(name) => {
-                    contents.add_corruption(Some(Corruption {
+                ManifestRead::Corrupt(reason) if self.has_data_of(name) => {
+                    self.add_corruption(Some(Corruption {
                         object: name.clone(),
                         reason: Some(reason.clone()),
                     }));
                 }
-                ManifestRead::Inaccessible(text) => contents.inaccessible.push(text.clone()),
+                ManifestRead::Inaccessible(text) => self.inaccessible.push(text.clone()),
                 ManifestRead::Cold(text) => {
-                    contents.inaccessible.push(text.clone());
-                    let file = contents.has_data_of(name).then(|| name.file.clone());
-                    contents.cold.extend(file);
+                    self.inaccessible.push(text.clone());
+                    let file = self.has_data_of(name).then(|| name.file.clone());
+                    self.cold.extend(file);
                 }
                 ManifestRead::Backup(_)
                 | ManifestRead::Drill(_)
@@ -163,13 +176,34 @@ impl Contents {
                 | ManifestRead::Foreign => {}
             }
         }
-        contents.backups.sort();
-        contents.closed = Arc::new(Inventory::new(closed.clone()));
-        closed.extend(contents.select_partials(partials, unreadable));
-        contents.all = Inventory::new(closed);
-        contents.find_lost_manifests();
-        contents.recoverable = contents.find_recoverable();
-        contents
+        Arc::make_mut(&mut self.closed).extend(closed.clone());
+        closed.extend(self.select_partials(partials, unreadable));
+        let known = self.all.files().len();
+        self.all.extend(closed);
+        for file in &self.all.files()[known..] {
+            if self
+                .uploads_of(&file.name)
+                .any(|(name, _)| !file.refers_to(name))
+            {
+                self.untidy.push(file.clone());
+            }
+            let written_us = |name| self.objects.get(&name).map(|object| object.written_us);
+            if file
+                .objects()
+                .any(|(name, _)| written_us(name) > written_us(file.object()))
+            {
+                self.modified.push(file.clone());
+            }
+        }
+    }
+
+    /// Completes the evaluation. `written_us` is the time of the newest object.
+    pub(super) fn finish(mut self, written_us: u64) -> Contents {
+        self.written_s = written_us / 1_000_000;
+        self.backups.sort();
+        self.find_lost_manifests();
+        self.recoverable = self.find_recoverable();
+        self
     }
 
     /// Returns the closed files, which the nodes serve to clients.
@@ -261,6 +295,26 @@ impl Contents {
         self.closed.get(file).filter(|_| !self.is_corrupt(file))
     }
 
+    /// Returns the intact closed files from this one up to the next gap, fork or corruption.
+    pub(super) fn intact_from(&self, file: &str) -> &[Arc<Manifest>] {
+        let Some(first) = self.closed.position(file) else {
+            return &[];
+        };
+        let run = first..self.closed.run_at(first).0.end;
+        let end = self.corrupt_among(&self.closed, &run).min();
+        &self.closed.files()[first..end.unwrap_or(run.end)]
+    }
+
+    /// Returns the names of the files with an object that is newer than their manifest.
+    pub(super) fn modified(&self) -> impl Iterator<Item = &str> {
+        self.modified.iter().map(|file| &*file.name)
+    }
+
+    /// Returns the number of objects.
+    pub(super) fn objects(&self) -> usize {
+        self.objects.size()
+    }
+
     pub(super) fn is_cold(&self, file: &str) -> bool {
         self.cold.contains(file)
     }
@@ -295,7 +349,7 @@ impl Contents {
     /// Returns the superseded parts, partial manifests and schema histories, oldest first.
     pub(super) fn garbage(&self) -> Vec<ObjectName> {
         let mut garbage = Vec::new();
-        for file in self.all.files() {
+        for file in &self.untidy {
             if self.is_corrupt(&file.name) {
                 continue;
             }
@@ -306,7 +360,7 @@ impl Contents {
                 .take(PARTIALS_KEPT);
             let is_needed = |name: &ObjectName| {
                 let mut manifests = kept.clone().chain([file]);
-                manifests.any(|one| one.object() == *name || one.objects().any(|(o, _)| o == *name))
+                manifests.any(|one| one.refers_to(name))
             };
             // A newer object may belong to an upload in progress.
             let written_us = self.objects.get(&file.object()).map(|one| one.written_us);
@@ -390,13 +444,13 @@ impl Contents {
     /// Finds the data objects that lie in a gap and have no manifest.
     fn find_lost_manifests(&mut self) {
         let mut lost = Vec::new();
-        for pair in self.all.files().windows(2) {
-            let (first, last) = (number(&pair[0].name), number(&pair[1].name));
-            if first.map(|first| first + 1) == last || pair[0].missing_before(&pair[1]).is_empty() {
+        for (file, next) in self.all.breaks() {
+            let (first, last) = (number(&file.name), number(&next.name));
+            if first.map(|first| first + 1) == last || file.missing_before(next).is_empty() {
                 continue;
             }
             let name = |file: &Manifest| ObjectName::new(&file.name, ObjectKind::Manifest);
-            let (from, to) = (name(&pair[0]), name(&pair[1]));
+            let (from, to) = (name(file), name(next));
             let between = self.objects.range(from.clone()..to.max(from));
             let manifests =
                 between.map(|(one, _)| ObjectName::new(&one.file, ObjectKind::Manifest));
@@ -412,23 +466,35 @@ impl Contents {
         }
     }
 
+    /// Returns the indexes of the corrupt files in a range. A partial manifest is selected only if it is
+    /// intact.
+    fn corrupt_among(
+        &self,
+        files: &Inventory,
+        range: &Range<usize>,
+    ) -> impl Iterator<Item = usize> {
+        let corrupt = self
+            .corruption
+            .keys()
+            .filter_map(|name| files.position(name));
+        corrupt.filter(|at| range.contains(at) && !files.files()[*at].is_partial())
+    }
+
     fn find_recoverable(&self) -> Option<Recoverable> {
-        let files = self.all.lineage();
-        // A partial manifest is selected only if it is intact.
-        let is_intact = |file: &Manifest| file.is_partial() || !self.is_corrupt(&file.name);
-        let files = &files[..=files.iter().rposition(|file| is_intact(file))?];
-        let broken = files
-            .windows(2)
-            .rposition(|pair| !is_intact(&pair[0]) || !pair[0].missing_before(&pair[1]).is_empty());
-        let files = &files[broken.map_or(0, |at| at + 1)..];
+        let is_intact = |file: &Arc<Manifest>| file.is_partial() || !self.is_corrupt(&file.name);
+        let end = self.all.files().len() - self.all.lineage().iter().rev().position(is_intact)?;
+        let (run, of_run) = self.all.run_at(end - 1);
+        let broken = self.corrupt_among(&self.all, &(run.start..end)).max();
+        let files = &self.all.files()[broken.map_or(run.start, |at| at + 1)..end];
         let (first, last) = (files.first()?, files.last()?);
-        let mut gtids = GtidSet::new();
-        files.iter().for_each(|file| gtids.union(&file.gtids));
+        let mut gtids = of_run.intersection(&last.before.to_set());
+        gtids.subtract(&first.before.to_set());
+        gtids.union(&last.gtids);
         let earliest = files.iter().find_map(|file| file.first_commit_us);
         Some(Recoverable {
             first_file: first.name.clone(),
             last_file: last.name.clone(),
-            before: first.before.clone(),
+            before: first.before.to_set(),
             gtids,
             commits_us: earliest.zip(files.iter().rev().find_map(|file| file.last_commit_us)),
         })

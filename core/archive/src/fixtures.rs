@@ -68,7 +68,7 @@ pub(crate) fn leader_from(n: u64) -> LogState {
 pub(crate) fn manifest(n: u64) -> Manifest {
     Manifest {
         name: format!("b.{n}"),
-        before: gtids(1, 10 * n - 10),
+        before: gtids(1, 10 * n - 10).into(),
         gtids: gtids(10 * n - 9, 10 * n),
         scn: Scn(10 * n),
         object_bytes: Some(100),
@@ -140,9 +140,9 @@ impl Storage {
         let object = Object {
             bytes: 100,
             written_us: self.now_us,
-            etag: None,
+            etag: 0,
         };
-        self.objects.insert(Storage::name(name), object);
+        self.objects.insert_mut(Storage::name(name), object);
         self.manifests
             .extend(read.map(|read| (Storage::name(name), read)));
     }
@@ -152,12 +152,26 @@ impl Storage {
     }
 
     pub(crate) fn remove(&mut self, name: &str) {
-        self.objects.remove(&Storage::name(name)).expect(name);
+        assert!(self.objects.remove_mut(&Storage::name(name)), "{name}");
+    }
+
+    pub(crate) fn listing(&self) -> Vec<(ObjectName, Object)> {
+        let objects = self.objects.iter();
+        objects
+            .map(|(name, object)| (name.clone(), object.clone()))
+            .collect()
+    }
+
+    pub(crate) fn read(&self, name: &ObjectName) -> ManifestRead {
+        self.manifests[name].clone()
     }
 
     pub(crate) fn contents(&self) -> Contents {
-        let names = Contents::manifests_among(&self.objects);
-        let manifests = names.map(|(name, _)| (name, &self.manifests[name]));
+        let names = self
+            .objects
+            .keys()
+            .filter(|name| Contents::must_read(name, &self.objects));
+        let manifests = names.map(|name| (name, &self.manifests[name]));
         Contents::new(self.objects.clone(), manifests, &self.unreadable)
     }
 }

@@ -1,11 +1,13 @@
 //! Lists the files of an archive and works out how far they extend the nodes' binlog into the past.
 
+use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::Range;
 use std::sync::Arc;
 
 use kingbus_api::search::SearchKey;
 use kingbus_api::status::Status;
-use kingbus_binlog::gtid::GtidSet;
+use kingbus_binlog::gtid::{GtidSet, Uuid};
 use kingbus_binlog::scn::Scn;
 use kingbus_source::number;
 
@@ -19,6 +21,11 @@ pub struct Inventory {
     forks: Vec<(usize, Fork)>,
     /// The transactions in the files since the last fork.
     transactions: GtidSet,
+    /// The runs of files without a gap or a fork: the index of the first, and the transactions of all.
+    runs: Vec<(usize, GtidSet)>,
+    /// The index of each cluster's last file.
+    last_of_cluster: BTreeMap<Uuid, usize>,
+    bytes: u64,
 }
 
 /// The start of a second history, which older versions did not always refuse.
@@ -94,21 +101,34 @@ impl fmt::Display for Gap {
 
 impl Inventory {
     /// Creates an inventory from manifests in any order.
-    pub fn new(mut files: Vec<Arc<Manifest>>) -> Inventory {
+    pub fn new(files: Vec<Arc<Manifest>>) -> Inventory {
+        let mut inventory = Inventory::default();
+        inventory.extend(files);
+        inventory
+    }
+
+    /// Adds files that follow all the others, in any order.
+    pub(super) fn extend(&mut self, mut files: Vec<Arc<Manifest>>) {
         files.sort_by_cached_key(|file| (number(&file.name), file.name.clone()));
-        let (mut forks, mut transactions) = (Vec::new(), GtidSet::new());
-        for (at, file) in files.iter().enumerate() {
-            if !file.before.contains_set(&transactions) {
-                let abandoned = std::mem::take(&mut transactions).minus(&file.before);
+        for file in files {
+            let (at, last) = (self.files.len(), self.files.last());
+            assert!(last.is_none_or(|last| last.order() <= file.order()));
+            let is_fork = !file.before.contains_set(&self.transactions);
+            if is_fork {
+                let abandoned = std::mem::take(&mut self.transactions).minus(&file.before.to_set());
                 let file = file.name.clone();
-                forks.push((at, Fork { file, abandoned }));
+                self.forks.push((at, Fork { file, abandoned }));
             }
-            transactions.union(&file.gtids);
-        }
-        Inventory {
-            files,
-            forks,
-            transactions,
+            let continues =
+                !is_fork && last.is_some_and(|last| last.missing_before(&file).is_empty());
+            match self.runs.last_mut().filter(|_| continues) {
+                Some((_, gtids)) => gtids.union(&file.gtids),
+                None => self.runs.push((at, file.gtids.clone())),
+            }
+            self.transactions.union(&file.gtids);
+            self.last_of_cluster.insert(file.cluster, at);
+            self.bytes = self.bytes.saturating_add(file.bytes);
+            self.files.push(file);
         }
     }
 
@@ -116,11 +136,43 @@ impl Inventory {
         &self.files
     }
 
+    /// Returns the size of all files.
+    pub fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
     /// Looks up a file by name.
     pub fn get(&self, name: &str) -> Option<&Arc<Manifest>> {
+        Some(&self.files[self.position(name)?])
+    }
+
+    pub(super) fn position(&self, name: &str) -> Option<usize> {
         let order = (number(name), name);
-        let at = self.files.binary_search_by(|file| file.order().cmp(&order));
-        at.ok().map(|at| &self.files[at])
+        self.files
+            .binary_search_by(|file| file.order().cmp(&order))
+            .ok()
+    }
+
+    /// Returns the files around this one that have no gap or fork between them, and their transactions.
+    pub(super) fn run_at(&self, at: usize) -> (Range<usize>, &GtidSet) {
+        let next = self.runs.partition_point(|(first, _)| *first <= at);
+        let end = self
+            .runs
+            .get(next)
+            .map_or(self.files.len(), |(first, _)| *first);
+        let (first, gtids) = &self.runs[next - 1];
+        (*first..end, gtids)
+    }
+
+    /// Returns the files on either side of each gap or fork.
+    pub(super) fn breaks(&self) -> impl Iterator<Item = (&Arc<Manifest>, &Arc<Manifest>)> {
+        let later = self.runs.iter().skip(1);
+        later.map(|(first, _)| (&self.files[first - 1], &self.files[*first]))
+    }
+
+    /// Returns the last file of each cluster that has written any.
+    pub(super) fn last_of_each_cluster(&self) -> impl Iterator<Item = &Arc<Manifest>> {
+        self.last_of_cluster.values().map(|at| &self.files[*at])
     }
 
     pub fn forks(&self) -> impl Iterator<Item = &Fork> {
@@ -144,8 +196,7 @@ impl Inventory {
 
     /// Returns the files that the nodes have purged, without those of a different history.
     pub fn before(&self, oldest: &RetainedStart) -> &[Arc<Manifest>] {
-        let end = (self.files).partition_point(|file| oldest.starts_after(&file.name));
-        let files = self.lineage_before(end);
+        let files = self.lineage_before(self.purged_count(oldest));
         let last = files.iter().rfind(|file| !file.gtids.is_empty());
         match last.is_none_or(|last| oldest.purged.contains_set(&last.gtids)) {
             true => files,
@@ -162,19 +213,22 @@ impl Inventory {
         {
             return &[];
         }
-        let gap = files
-            .windows(2)
-            .rposition(|pair| !pair[0].missing_before(&pair[1]).is_empty());
-        &files[gap.map_or(0, |gap| gap + 1)..]
+        let end = self.purged_count(oldest);
+        &self.files[self.run_at(end - 1).0.start..end]
+    }
+
+    fn purged_count(&self, oldest: &RetainedStart) -> usize {
+        (self.files).partition_point(|file| oldest.starts_after(&file.name))
     }
 
     /// Returns the start of the binlog that the archive and the nodes have together.
     pub fn extend_start(&self, oldest: &RetainedStart) -> RetainedStart {
         let (files, mut wide) = (self.contiguous_tail(oldest), oldest.clone());
-        files
-            .iter()
-            .for_each(|file| wide.purged.subtract(&file.gtids));
-        if let Some(first) = files.first() {
+        if let Some((first, last)) = files.first().zip(files.last()) {
+            let (_, of_run) = self.run_at(self.purged_count(oldest) - 1);
+            wide.purged
+                .subtract(&of_run.intersection(&last.before.to_set()));
+            wide.purged.subtract(&last.gtids);
             (wide.scn, wide.file) = (first.scn_of(1), Some(first.name.clone()));
         }
         wide
@@ -183,9 +237,8 @@ impl Inventory {
     /// Returns the gaps between files, and between the last file and the nodes' binlog.
     pub fn gaps(&self, oldest: Option<&RetainedStart>) -> Vec<Gap> {
         let between = self
-            .files
-            .windows(2)
-            .map(|pair| (&pair[0], pair[0].missing_before(&pair[1])));
+            .breaks()
+            .map(|(file, next)| (file, file.missing_before(next)));
         let last = self
             .files
             .last()

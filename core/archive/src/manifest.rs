@@ -6,7 +6,7 @@ use kingbus_binlog::scn::Scn;
 use kingbus_source::number;
 use serde::{Deserialize, Serialize};
 
-use super::{ObjectKind, ObjectName};
+use super::{ObjectKind, ObjectName, SharedGtids};
 use crate::error::ManifestError;
 
 /// The current manifest format.
@@ -38,7 +38,7 @@ pub struct Manifest {
     /// The latest commit in it, in UTC.
     pub last_commit: Option<String>,
     /// The transactions before it.
-    pub before: GtidSet,
+    pub before: SharedGtids,
     /// The transactions in it.
     pub gtids: GtidSet,
     /// The fingerprint of the key that encrypted it.
@@ -134,6 +134,11 @@ impl Manifest {
         data.into_iter().chain(parts).chain(schemas)
     }
 
+    /// Whether an object is the manifest itself, or one that it needs.
+    pub(super) fn refers_to(&self, name: &ObjectName) -> bool {
+        self.object() == *name || self.objects().any(|(object, _)| object == *name)
+    }
+
     /// Returns the file's sort key in the order of the log.
     pub(super) fn order(&self) -> (Option<u64>, &str) {
         (number(&self.name), &self.name)
@@ -152,13 +157,18 @@ impl Manifest {
     pub(super) fn missing_until(&self, before: &GtidSet, number: u64) -> GtidSet {
         match self.scn.number() == number {
             true => GtidSet::new(),
-            false => before.minus(&self.before).minus(&self.gtids),
+            false => before.minus(&self.before.to_set()).minus(&self.gtids),
         }
     }
 
     /// Returns the GTIDs missing between this file and the next.
     pub(super) fn missing_before(&self, next: &Manifest) -> GtidSet {
-        self.missing_until(&next.before, next.scn_of(0).number())
+        let number = next.scn_of(0).number();
+        // This spares building the set.
+        if self.scn.number() == number {
+            return GtidSet::new();
+        }
+        self.missing_until(&next.before.to_set(), number)
     }
 }
 

@@ -2,8 +2,9 @@
 //!
 //! Older versions list only `.json`, `.zst` and `.zst.enc`, so they never see the other kinds.
 
-use std::collections::BTreeMap;
 use std::fmt;
+
+use kingbus_base::shared::SharedMap;
 
 /// The name of an object that belongs to a binlog file, a backup, a drill or the settings.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -49,11 +50,12 @@ pub struct Object {
     pub bytes: u64,
     /// Last modification by the storage's clock, in Unix microseconds.
     pub written_us: u64,
-    pub etag: Option<String>,
+    /// A hash of the ETag, or the inode of a file.
+    pub etag: u64,
 }
 
 /// A listing of the storage.
-pub type Objects = BTreeMap<ObjectName, Object>;
+pub type Objects = SharedMap<ObjectName, Object>;
 
 impl ObjectName {
     pub fn new(file: &str, kind: ObjectKind) -> ObjectName {

@@ -24,8 +24,7 @@ impl OtherWriter {
     pub fn observe(&mut self, contents: &Contents, own: Uuid, now_ms: u64) {
         let foreign = contents
             .all()
-            .files()
-            .iter()
+            .last_of_each_cluster()
             .filter(|file| file.cluster != own);
         let newest = foreign.map(|file| (file.before.count() + file.gtids.count(), file.cluster));
         let (end, cluster) = newest.max().unwrap_or_default();

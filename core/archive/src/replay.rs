@@ -120,7 +120,7 @@ impl Replay {
         };
         let mut missing = oldest.purged.minus(has);
         match ahead.iter().find(is_wanted) {
-            Some(file) if has.contains_set(&file.before) => Next::File(file.clone()),
+            Some(file) if has.contains_set(&file.before.to_set()) => Next::File(file.clone()),
             _ if missing.is_empty() => Next::Node(self.request.clone()),
             Some(_) | None => {
                 ahead.iter().for_each(|file| missing.subtract(&file.gtids));

@@ -105,6 +105,13 @@ impl Round {
         (log.archived.is_none() && log.start.file.is_some()).then_some(log.first)
     }
 
+    /// Returns the files that may need a step, and the round to plan those steps with. It is not the one for
+    /// [`is_current`](Self::is_current).
+    pub fn narrowed(&self, contents: &Contents, files: &[ListedFile]) -> (Round, Vec<ListedFile>) {
+        let (log, files) = self.log.skip_archived(contents, files);
+        (Round { log, ..*self }, files.to_vec())
+    }
+
     /// Returns the steps for the node's `files`, in order. Stop at the first conflict or failure,
     /// so that the position never passes a file that is not archived.
     pub fn steps<'a>(
@@ -253,14 +260,13 @@ pub fn check_owner(contents: &Contents, cluster: Uuid, log: &LogState) -> Result
 
 /// Checks that a new manifest continues the one before it, and that the one after it continues it.
 pub fn check_chain(contents: &Contents, new: &Manifest) -> Result<(), Conflict> {
-    let files = contents.closed().lineage().iter();
-    let mut files = files.filter(|file| file.name != new.name);
-    let earlier = files
-        .clone()
-        .rfind(|file| file.order() < new.order() && !file.gtids.is_empty())
+    let files = contents.closed().lineage();
+    let (earlier, later) = files.split_at(files.partition_point(|file| file.order() < new.order()));
+    let earlier = (earlier.iter())
+        .rfind(|file| !file.gtids.is_empty())
         .filter(|file| !new.before.contains_set(&file.gtids));
-    let later = files
-        .find(|file| file.order() > new.order())
+    let later = (later.iter())
+        .find(|file| file.name != new.name)
         .filter(|file| !file.before.contains_set(&new.gtids));
     match earlier.or(later) {
         Some(file) => Err(Conflict::Overlap(file.name.clone())),
@@ -385,9 +391,9 @@ mod tests {
     #[test]
     fn manifest_must_fit_between_its_neighbours() {
         let contents = Storage::of(&[1, 3]).contents();
-        let check = |before, gtids| {
+        let check = |before: GtidSet, gtids| {
             let new = Manifest {
-                before,
+                before: before.into(),
                 gtids,
                 ..manifest(2)
             };

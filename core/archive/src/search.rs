@@ -25,7 +25,7 @@ impl Lookup {
     pub fn new(search_key: SearchKey, file: Arc<Manifest>) -> Lookup {
         Lookup {
             search_key,
-            before: file.before.clone(),
+            before: file.before.to_set(),
             file,
             splitter: Splitter::default(),
             transactions: 0,

@@ -53,11 +53,11 @@ fn versions_are_found_by_time_and_only_the_oldest_expire() {
         ..Object::default()
     };
     let mut objects = Objects::from_iter((1..=102).map(|number| (name(number), object(number))));
-    objects.insert(ObjectName::new("stream", ObjectKind::Drill), object(500));
+    objects.insert_mut(ObjectName::new("stream", ObjectKind::Drill), object(500));
     let versions = SettingsVersions::among(&objects);
     assert_eq!(versions.next(), name(103));
     assert_eq!(versions.as_of(39).map(|(name, _)| name), Some(&name(3)));
     assert_eq!(versions.as_of(9), None);
     assert_eq!(versions.expired(), [name(1), name(2)]);
-    assert_eq!(SettingsVersions::among(&Objects::new()).next(), name(1));
+    assert_eq!(SettingsVersions::among(&Objects::default()).next(), name(1));
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use kingbus_base::types::Index;
 use kingbus_log::state::index::ListedFile;
+use kingbus_source::number;
 
 use super::{Contents, Manifest, Object};
 
@@ -33,18 +34,17 @@ impl Verifier {
                 .map(|file| objects_of(contents, file));
             now.as_ref() == Some(objects) && now_ms < *at_ms + VALID_MS
         });
-        let due = files.iter().filter_map(|listed| {
-            let name = &listed.file.name;
-            let file = contents
-                .all()
-                .get(name)
-                .filter(|_| !contents.is_corrupt(name))?;
-            let written_us = contents.object(&file.object())?.written_us;
-            let is_modified =
-                (objects_of(contents, file).iter()).any(|one| one.written_us > written_us);
-            let is_due = is_modified || Some(listed.file.first) < before;
-            (is_due && !self.0.contains_key(name)).then(|| file.clone())
-        });
+        let (purged, kept) =
+            files.split_at(files.partition_point(|one| Some(one.file.first) < before));
+        let is_kept = |name: &&str| {
+            let at = kept.binary_search_by_key(&number(name), |one| number(&one.file.name));
+            at.is_ok_and(|at| kept[at].file.name == *name)
+        };
+        let purged = purged.iter().map(|listed| &*listed.file.name);
+        let due = purged
+            .chain(contents.modified().filter(is_kept))
+            .filter(|name| !contents.is_corrupt(name) && !self.0.contains_key(*name))
+            .filter_map(|name| contents.all().get(name).cloned());
         due.collect()
     }
 

@@ -74,7 +74,7 @@ impl Bucket {
             listed: Object {
                 bytes: OBJECT_BYTES,
                 written_us: unix_us,
-                etag: None,
+                etag: 0,
             },
             is_sound,
             is_verified: false,
@@ -96,7 +96,7 @@ impl Bucket {
 
     /// Lists the store for a node whose downloads have failed on the `unreadable` objects.
     pub fn list(&self, unreadable: &BTreeMap<ObjectName, Object>) -> Contents {
-        let objects = (self.objects.iter())
+        let objects: kingbus_archive::Objects = (self.objects.iter())
             .map(|(name, one)| (name.clone(), one.listed.clone()))
             .collect();
         let read = |stored: &Stored| match &stored.body {
@@ -108,8 +108,9 @@ impl Bucket {
             Body::Backup(backup) => ManifestRead::Backup(backup.clone()),
             Body::Data(_) | Body::Foreign => ManifestRead::Foreign,
         };
-        let manifests: BTreeMap<_, _> = Contents::manifests_among(&objects)
-            .map(|(name, _)| (name.clone(), read(&self.objects[name])))
+        let manifests: BTreeMap<_, _> = (objects.keys())
+            .filter(|name| Contents::must_read(name, &objects))
+            .map(|name| (name.clone(), read(&self.objects[name])))
             .collect();
         let unreadable: BTreeSet<_> = (unreadable.iter())
             .filter(|(name, then)| objects.get(*name) == Some(*then))

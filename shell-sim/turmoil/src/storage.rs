@@ -189,7 +189,7 @@ impl Objects {
                 self.expired.union(&file.gtids);
                 let is_old =
                     (self.plan.keep_s).is_some_and(|keep_s| written_s + keep_s < unix_time());
-                is_old && self.expired.contains_set(&file.before)
+                is_old && self.expired.contains_set(&file.before.to_set())
             }
             (_, None) => false,
         };

@@ -175,6 +175,15 @@ pub struct RecoverableRange {
     pub gtids: GtidSet,
 }
 
+/// Query parameters of `GET /v1/archive/files`.
+#[derive(Default, Deserialize, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct WantedFiles {
+    /// Return only this many of the newest files. The node then need not list all of a large archive.
+    pub newest: Option<usize>,
+}
+
 /// A binlog file in the archive.
 #[derive(Deserialize, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

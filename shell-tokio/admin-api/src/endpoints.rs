@@ -19,7 +19,7 @@ use crate::Done;
 use crate::backups::CloneLogin;
 use crate::binlog::{
     ArchiveStatus, ArchivedFile, Binlog, NewPurge, NewRetention, Place, Replica, RestorePoint,
-    Wanted, WantedPoint,
+    Wanted, WantedFiles, WantedPoint,
 };
 use crate::cdc::{
     AvroSchemas, NewPlace, NewQueryServer, NewSink, NewSnapshot, QueryServerSet, SinkDetails,
@@ -114,7 +114,8 @@ pub const BINLOGS: Endpoint<(), (), (), Vec<Binlog>> = at("GET /v1/binlogs");
 pub const BINLOG_FILE: Endpoint<Id, (), (), Raw> = at("GET /v1/binlogs/{name}");
 pub const ARCHIVE: Endpoint<(), (), (), ArchiveStatus> = at("GET /v1/archive");
 pub const ACKNOWLEDGE_GAP: Endpoint<(), (), (), Done> = at("POST /v1/archive/acknowledge-gap");
-pub const ARCHIVED_FILES: Endpoint<(), (), (), Vec<ArchivedFile>> = at("GET /v1/archive/files");
+pub const ARCHIVED_FILES: Endpoint<(), WantedFiles, (), Vec<ArchivedFile>> =
+    at("GET /v1/archive/files");
 pub const ARCHIVED_FILE: Endpoint<Id, (), (), Raw> = at("GET /v1/archive/files/{name}");
 pub const CLONE_LOGIN: Endpoint<Id, (), (), CloneLogin> = at("POST /v1/backups/{name}/login");
 pub const TRANSACTION: Endpoint<(), Wanted, (), Place> = at("GET /v1/transaction");

@@ -1,20 +1,19 @@
-//! Lists, writes and deletes an archive's objects, and describes the storage's errors.
+//! Writes and deletes an archive's objects, and describes the storage's errors.
 
 use std::fmt::Display;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use kingbus_archive::{Manifest, Object, ObjectKind, ObjectName, Objects};
+use kingbus_archive::{Manifest, ObjectKind, ObjectName};
 use kingbus_host::ArchiveId;
 use kingbus_platform::config;
 use object_store::path::Path;
-use object_store::{Error, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode, PutPayload};
-use percent_encoding::percent_decode_str;
+use object_store::{Error, ObjectStore, ObjectStoreExt, PutMode, PutPayload};
 use tracing::info;
 
 use super::ArchiveError;
 use super::credentials::Variables;
-use super::location::{self, RequestKind};
+use super::location::{self, Remote, RequestKind};
 use super::read_failures::ReadFailures;
 use super::retries::RetryingStore;
 use crate::ObjectFault;
@@ -28,7 +27,9 @@ pub struct Bucket {
     pub store: Arc<dyn ObjectStore>,
     /// The client for single-part uploads.
     puts: Arc<dyn ObjectStore>,
-    prefix: Path,
+    /// The same as `store`, unless the archive is a directory.
+    pub(crate) remote: Option<Arc<dyn Remote>>,
+    pub(crate) prefix: Path,
     settings: Arc<config::Archive>,
     variables: Arc<Variables>,
     lacks_conditional_put: Arc<AtomicBool>,
@@ -48,8 +49,13 @@ impl Bucket {
         failures: Arc<ReadFailures>,
     ) -> Result<Bucket, ArchiveError> {
         let variables = Variables::load(settings)?;
-        let (store, prefix) = location::open(settings, &variables, RequestKind::Others)?;
+        let remote = location::open_remote(settings, &variables, RequestKind::Others)?;
+        let (store, prefix) = match remote.clone() {
+            Some((remote, prefix)) => (remote as Arc<dyn ObjectStore>, prefix),
+            None => location::open(settings, &variables, RequestKind::Others)?,
+        };
         Ok(Bucket {
+            remote: remote.map(|(remote, _)| remote),
             puts: location::open(settings, &variables, RequestKind::Puts)?.0,
             store,
             prefix,
@@ -136,36 +142,6 @@ impl Bucket {
         }
     }
 
-    /// Lists the objects that are named like those of kingbus.
-    pub(crate) async fn objects(&self) -> Result<Objects, ArchiveError> {
-        let directory = location::check_mounted(&self.settings)?;
-        let listed = match (
-            self.store.list_with_delimiter(Some(&self.prefix)).await,
-            directory,
-        ) {
-            (Err(Error::InvalidPath { .. }), Some(directory)) => self.valid_files(directory).await,
-            (listed, _) => listed
-                .map(|listed| listed.objects)
-                .map_err(|error| ObjectFault::from(&error)),
-        };
-        let listed = listed.map_err(|why| self.failed("list the objects", why))?;
-        let own = |meta: ObjectMeta| {
-            let encoded = meta.location.filename()?;
-            let name = ObjectName::parse(&percent_decode_str(encoded).decode_utf8().ok()?)?;
-            let object = Object {
-                bytes: meta.size,
-                written_us: meta
-                    .last_modified
-                    .timestamp_micros()
-                    .try_into()
-                    .unwrap_or(0),
-                etag: meta.e_tag,
-            };
-            (self.path(&name).filename() == Some(encoded)).then_some((name, object))
-        };
-        Ok(listed.into_iter().filter_map(own).collect())
-    }
-
     /// Lists the directories of the streams, sorted by name. Those of deleted streams are among them.
     pub async fn streams(&self) -> Result<Vec<ArchiveId>, ArchiveError> {
         location::check_mounted(&self.settings)?;
@@ -178,34 +154,16 @@ impl Bucket {
         Ok(all)
     }
 
-    /// Lists a directory in which some file has a name that is not a valid path.
-    async fn valid_files(
-        &self,
-        directory: std::path::PathBuf,
-    ) -> Result<Vec<ObjectMeta>, ObjectFault> {
-        let paths =
-            kingbus_platform::os::blocking(move || crate::foreign_names::valid_files(&directory))
-                .await;
-        let mut all = Vec::new();
-        for path in paths.ok_or(ObjectFault::Interrupted)?? {
-            match self.store.head(&path).await {
-                Ok(meta) => all.push(meta),
-                Err(Error::NotFound { .. }) => {}
-                // An upload in progress has a name that cannot be looked up.
-                Err(_) if path.as_ref().contains('#') => {}
-                Err(error) => return Err(ObjectFault::from(&error)),
-            }
-        }
-        Ok(all)
-    }
-
     /// Whether an object exists.
     pub async fn has(&self, object: &ObjectName) -> Result<bool, ArchiveError> {
         match self.store.head(&self.path(object)).await {
             Ok(_) => Ok(true),
             Err(Error::NotFound { .. }) => Ok(false),
             // This is how S3 reports a missing key to an account that may list only a prefix.
-            Err(Error::PermissionDenied { .. }) => Ok(self.objects().await?.contains_key(object)),
+            Err(Error::PermissionDenied { .. }) => {
+                let listed = self.objects(&[object.to_string()]).await?;
+                Ok(listed.iter().any(|(name, _)| name == object))
+            }
             Err(error) => {
                 Err(self.failed(format_args!("look up {object}"), ObjectFault::from(&error)))
             }

@@ -2,9 +2,6 @@
 //!
 //! A bucket allows keys such as `shop//dump.sql`, and one of them would make the whole listing an error.
 
-use std::fs;
-use std::path::Path as Directory;
-
 use async_trait::async_trait;
 use bytes::Bytes;
 use object_store::client::{
@@ -85,15 +82,6 @@ fn has_valid_name(entry: &str, child: &str) -> bool {
     name.is_some_and(|name| Path::parse(name).is_ok() && !name.split("&#").skip(1).any(is_control))
 }
 
-/// Returns the files of a directory whose names are valid paths.
-pub(crate) fn valid_files(directory: &Directory) -> std::io::Result<Vec<Path>> {
-    let entries = fs::read_dir(directory)?.collect::<std::io::Result<Vec<_>>>()?;
-    let files = entries.iter().filter(|entry| entry.path().is_file());
-    Ok(files
-        .filter_map(|entry| Path::parse(entry.file_name().to_str()?).ok())
-        .collect())
-}
-
 /// Deletes the files with this prefix that an upload has not renamed yet.
 pub(crate) fn delete_unfinished(directory: &std::path::Path, prefix: &str) -> std::io::Result<()> {
     for entry in directory.read_dir()? {
@@ -111,9 +99,6 @@ pub(crate) fn delete_unfinished(directory: &std::path::Path, prefix: &str) -> st
 
 #[cfg(test)]
 mod tests {
-    use std::ffi::OsStr;
-    use std::os::unix::ffi::OsStrExt;
-
     use super::*;
 
     #[test]
@@ -130,18 +115,6 @@ mod tests {
         assert_eq!(
             without_invalid_names(&listing),
             format!("<R>{own}{quoted}</R>")
-        );
-    }
-
-    #[test]
-    fn file_with_a_latin1_name_is_skipped() {
-        let directory = tempfile::tempdir().expect("a directory");
-        for name in [&b"caf\xe9"[..], b"binlog.000001.json"] {
-            fs::write(directory.path().join(OsStr::from_bytes(name)), "").expect("a file");
-        }
-        assert_eq!(
-            valid_files(directory.path()).expect("a listing"),
-            [Path::from("binlog.000001.json")]
         );
     }
 }

@@ -14,6 +14,7 @@ mod credentials;
 mod download;
 mod error;
 mod foreign_names;
+mod listing;
 mod locate;
 mod location;
 mod manifests;
@@ -29,7 +30,8 @@ use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::search::{FoundTransaction, SearchKey};
 use kingbus_api::status::Status;
 use kingbus_archive::{
-    Backlog, Backup, Contents, Inventory, LogState, Lookup, Recovery, RetainedStart,
+    Backlog, Backup, Contents, Extent, Interest, Inventory, ListingSchedule, LogState, Lookup,
+    Recovery, RetainedStart,
 };
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_binlog::scn::Scn;
@@ -40,6 +42,7 @@ use kingbus_platform::metrics::counters::ArchiveGauges;
 use kingbus_store::node::handle::{NODE_UNRESPONSIVE, NodeHandle};
 use kingbus_store::node::subscriptions::Subscription;
 use tokio::sync::watch::Receiver;
+use tokio::time::Instant;
 
 pub use self::backup_download::BackupDownload;
 pub use self::backups::BackupUpload;
@@ -52,21 +55,24 @@ use self::read_failures::ReadFailures;
 pub use self::repair_copies::serve_repair_copies;
 pub use self::upload::Upload;
 
-/// A node tracks and serves at most this many archived files, the newest ones. Each uses about 2 kB
-/// of memory.
-const FILES_MAX: usize = 100_000;
-
 /// This node's view of the archive. The default value has no archive configured.
 #[derive(Default)]
 pub struct Archive {
     config: Option<Receiver<Arc<Config>>>,
     /// Locked while the storage is being listed.
-    opened: tokio::sync::Mutex<Option<(Bucket, Manifests)>>,
+    opened: tokio::sync::Mutex<Option<Opened>>,
     seen: Mutex<Option<Listing>>,
     /// Tasks to wake after each listing.
     listeners: Mutex<Vec<Subscription>>,
     failures: Arc<ReadFailures>,
     gauges: Mutex<ArchiveGauges>,
+}
+
+struct Opened {
+    bucket: Bucket,
+    manifests: Manifests,
+    schedule: ListingSchedule,
+    since: Instant,
 }
 
 /// The result of listing the archive.
@@ -78,6 +84,10 @@ pub struct Listing {
     pub inventory: Arc<Inventory>,
     /// The oldest file on the nodes at the time of the listing.
     pub first_file: Option<String>,
+    /// Whether the whole storage was listed. Otherwise the rest is as earlier listings have shown it.
+    pub is_full: bool,
+    /// Increases with each listing.
+    pub number: u64,
 }
 
 impl Listing {
@@ -117,28 +127,57 @@ impl Archive {
     pub async fn current(&self, status: &Status) -> Result<Option<Listing>, ArchiveError> {
         match self.seen().filter(|seen| seen.is_current(status)) {
             Some(seen) => Ok(Some(seen)),
-            None => self.list(status).await,
+            None => self.refresh(status, Interest::Recent).await,
         }
     }
 
-    /// Lists the storage again. Returns `None` if there is no archive.
+    /// Lists the whole storage again. Returns `None` if there is no archive.
     pub async fn list(&self, status: &Status) -> Result<Option<Listing>, ArchiveError> {
+        self.refresh(status, Interest::All).await
+    }
+
+    /// Like [`list`](Self::list), but may leave out what is of no interest.
+    pub async fn refresh(
+        &self,
+        status: &Status,
+        interest: Interest,
+    ) -> Result<Option<Listing>, ArchiveError> {
         let mut opened = self.opened.lock().await;
         let Some(settings) = self.settings() else {
             return Ok(None);
         };
-        let (bucket, manifests) = match &mut *opened {
-            Some(known) if *known.0.settings() == settings => known,
-            other => {
-                let bucket = Bucket::with_failures(&settings, self.failures.clone())?;
-                other.insert((bucket, Manifests::default()))
-            }
+        let Opened {
+            bucket,
+            manifests,
+            schedule,
+            since,
+        } = match &mut *opened {
+            Some(known) if *known.bucket.settings() == settings => known,
+            other => other.insert(Opened {
+                bucket: Bucket::with_failures(&settings, self.failures.clone())?,
+                manifests: Manifests::default(),
+                schedule: ListingSchedule::default(),
+                since: Instant::now(),
+            }),
         };
         if bucket.has_old_credentials() {
             *bucket = bucket.reopen()?;
         }
-        let contents = manifests.update(bucket, FILES_MAX).await?;
-        if contents.is_empty() && LogState::from(status).archived > Some(0) {
+        let (log, now_ms) = (LogState::from(status), since.elapsed().as_millis() as u64);
+        let extent = match self.seen().filter(|_| !self.is_listing_stale()) {
+            Some(seen) => schedule.extent(interest, &seen.contents, &log, now_ms),
+            None => Extent::all(),
+        };
+        let mut is_full = extent == Extent::all();
+        let mut contents = manifests.update_within(bucket, &extent, usize::MAX).await?;
+        if !is_full && schedule.is_unexpected(&contents, &log) {
+            contents = manifests.update(bucket, usize::MAX).await?;
+            is_full = true;
+        }
+        if is_full {
+            schedule.listed_all(&contents, &log, since.elapsed().as_millis() as u64);
+        }
+        if contents.is_empty() && log.archived > Some(0) {
             return Err(ArchiveError::Empty {
                 url: settings.url.to_string(),
             });
@@ -148,6 +187,10 @@ impl Archive {
             inventory: contents.closed().clone(),
             contents: Arc::new(contents),
             first_file: status.first_file.clone(),
+            is_full,
+            number: locked(&self.seen)
+                .as_ref()
+                .map_or(0, |last| last.number + 1),
         };
         *locked(&self.seen) = Some(seen.clone());
         locked(&self.listeners).iter().for_each(Subscription::wake);
@@ -167,7 +210,10 @@ impl Archive {
         };
         let Listing {
             bucket, contents, ..
-        } = self.list(status).await?.ok_or_else(missing)?;
+        } = self
+            .refresh(status, Interest::Recent)
+            .await?
+            .ok_or_else(missing)?;
         let log = LogState::from(status);
         let found = match is_wanted {
             None => Recovery::new(&contents, Some(&log)).newest_good_clone(),

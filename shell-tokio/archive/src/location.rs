@@ -9,6 +9,7 @@ use kingbus_platform::config::{Archive, archive_url};
 use object_store::aws::AmazonS3Builder;
 use object_store::azure::MicrosoftAzureBuilder;
 use object_store::gcp::GoogleCloudStorageBuilder;
+use object_store::list::PaginatedListStore;
 use object_store::local::LocalFileSystem;
 use object_store::multipart::MultipartStore;
 use object_store::path::Path;
@@ -41,9 +42,9 @@ pub(crate) enum RequestKind {
 }
 
 /// A bucket of any provider.
-pub(crate) trait Remote: ObjectStore + MultipartStore {}
+pub(crate) trait Remote: ObjectStore + MultipartStore + PaginatedListStore {}
 
-impl<T: ObjectStore + MultipartStore> Remote for T {}
+impl<T: ObjectStore + MultipartStore + PaginatedListStore> Remote for T {}
 
 /// A client, and the prefix of the archive's objects.
 type Opened<T> = (Arc<T>, Path);

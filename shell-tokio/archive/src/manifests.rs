@@ -1,11 +1,13 @@
 //! Reads, caches and writes an archive's manifests.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
-use kingbus_archive::{Contents, FORMAT, Manifest, ManifestRead, Object, ObjectName, Objects};
+use kingbus_archive::{
+    Contents, Extent, FORMAT, ListingCache, Manifest, ManifestRead, Object, ObjectName,
+};
 use kingbus_platform::os::timestamp;
 use kingbus_source::number;
 use object_store::{Error, ObjectStoreExt, PutMode};
@@ -33,12 +35,10 @@ const KEYS: [&str; 6] = ["format", "cluster", "whole", "scn", "before", "gtids"]
 
 /// The cached manifests of one archive.
 #[derive(Default)]
-pub struct Manifests(BTreeMap<ObjectName, Cached>);
-
-struct Cached {
-    object: Object,
-    read: ManifestRead,
-    expires: Option<Instant>,
+pub struct Manifests {
+    cache: ListingCache,
+    /// When each manifest that could not be read is requested again, by the next full listing.
+    retries: BTreeMap<ObjectName, Instant>,
 }
 
 impl Manifests {
@@ -49,48 +49,95 @@ impl Manifests {
         bucket: &Bucket,
         files_max: usize,
     ) -> Result<Contents, ArchiveError> {
-        let mut objects = bucket.objects().await?;
-        for attempt in 1..=LISTINGS_MAX {
-            let has_all = self.fetch(bucket, &objects, files_max).await?;
-            if has_all || attempt == LISTINGS_MAX {
+        self.update_within(bucket, &Extent::all(), files_max).await
+    }
+
+    /// The same for a part of the storage. The rest is taken to be unchanged.
+    pub(crate) async fn update_within(
+        &mut self,
+        bucket: &Bucket,
+        extent: &Extent,
+        files_max: usize,
+    ) -> Result<Contents, ArchiveError> {
+        let (now, is_full) = (Instant::now(), *extent == Extent::all());
+        let is_due =
+            |name: &ObjectName, at: &mut Instant| *at <= now && (is_full || !name.is_binlog());
+        for (name, _) in self.retries.extract_if(.., is_due) {
+            self.cache.forget_read(&name);
+        }
+        for _ in 0..LISTINGS_MAX {
+            self.list(bucket, extent).await?;
+            if self.fetch(bucket, files_max).await? {
                 break;
             }
-            objects = bucket.objects().await?;
         }
-        let corrupt = bucket.failures.among(&objects);
-        let manifests = self.0.iter().map(|(name, cached)| (name, &cached.read));
-        Ok(Contents::new(objects, manifests, &corrupt))
+        if let Extent::Files(_) = extent {
+            self.look_up(bucket, self.cache.unknown().into_iter().collect())
+                .await?;
+        }
+        let corrupt = bucket.failures.among(self.cache.objects(), is_full);
+        Ok(self.cache.contents(corrupt))
+    }
+
+    async fn list(&mut self, bucket: &Bucket, extent: &Extent) -> Result<(), ArchiveError> {
+        let prefixes = match extent {
+            Extent::Prefixes(prefixes) => prefixes.clone(),
+            Extent::Files(names) => {
+                let prefixes =
+                    BTreeSet::from_iter(names.iter().map(|name| format!("{}.", name.file)));
+                let known = prefixes
+                    .iter()
+                    .flat_map(|prefix| self.cache.starting_with(prefix));
+                if self
+                    .look_up(bucket, known.chain(names).cloned().collect())
+                    .await?
+                {
+                    return Ok(());
+                }
+                Vec::from_iter(prefixes)
+            }
+        };
+        self.cache
+            .replace(&prefixes, bucket.objects(&prefixes).await?);
+        Ok(())
+    }
+
+    /// Returns false unless the archive is a directory.
+    async fn look_up(
+        &mut self,
+        bucket: &Bucket,
+        names: BTreeSet<ObjectName>,
+    ) -> Result<bool, ArchiveError> {
+        let Some(found) = bucket.look_up(names).await? else {
+            return Ok(false);
+        };
+        for (name, object) in found {
+            self.cache.set(name, object);
+        }
+        Ok(true)
     }
 
     /// Returns false if a listed manifest no longer exists.
-    async fn fetch(
-        &mut self,
-        bucket: &Bucket,
-        all: &Objects,
-        max: usize,
-    ) -> Result<bool, ArchiveError> {
-        let (mut files, backups): (Vec<_>, Vec<_>) =
-            Contents::manifests_among(all).partition(|(name, _)| name.is_binlog());
+    async fn fetch(&mut self, bucket: &Bucket, files_max: usize) -> Result<bool, ArchiveError> {
+        let (mut files, mut missing): (Vec<_>, Vec<_>) = self
+            .cache
+            .unread()
+            .into_iter()
+            .partition(|(name, _)| name.is_binlog());
         files.sort_by_cached_key(|(name, _)| number(&name.file));
-        let listed: BTreeMap<_, _> = files.into_iter().rev().take(max).chain(backups).collect();
+        missing.extend(files.split_off(files.len().saturating_sub(files_max)));
         let now = Instant::now();
-        self.0.retain(|name, cached| {
-            listed.get(name) == Some(&&cached.object) && cached.expires.is_none_or(|at| now < at)
-        });
-        let missing: Vec<(ObjectName, Object)> = (listed.into_iter())
-            .filter(|(name, _)| !self.0.contains_key(name))
-            .map(|(name, object)| (name.clone(), object.clone()))
-            .collect();
         let fetch = |(name, object): (ObjectName, Object)| async move {
             let read = read(bucket, &name, object.written_us / 1_000_000).await;
-            (name, object, read)
+            (name, read)
         };
         let mut fetched = stream::iter(missing).map(fetch).buffered(FETCHES_MAX);
         let mut has_all = true;
-        while let Some((name, object, read)) = fetched.next().await {
+        while let Some((name, read)) = fetched.next().await {
             let (read, expires) = match read {
                 Ok(read) => (read, None),
                 Err(Error::NotFound { .. }) => {
+                    self.cache.set(name, None);
                     has_all = false;
                     continue;
                 }
@@ -106,12 +153,8 @@ impl Manifests {
                     }
                 }
             };
-            let cached = Cached {
-                object,
-                read,
-                expires,
-            };
-            self.0.insert(name, cached);
+            self.retries.extend(expires.map(|at| (name.clone(), at)));
+            self.cache.set_read(name, read);
         }
         Ok(has_all)
     }

@@ -49,9 +49,9 @@ impl ReadFailures {
     }
 
     /// Returns the corrupt objects that have not been replaced or deleted since.
-    pub(crate) fn among(&self, objects: &Objects) -> BTreeSet<ObjectName> {
+    pub(crate) fn among(&self, objects: &Objects, is_full_listing: bool) -> BTreeSet<ObjectName> {
         let mut state = locked(&self.0);
-        state.is_listing_stale = false;
+        state.is_listing_stale &= !is_full_listing;
         state.corrupt.retain(|name, then| {
             let now = objects.get(name);
             now.is_some_and(|now| then.get_or_insert_with(|| now.clone()) == now)

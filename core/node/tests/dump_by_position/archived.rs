@@ -40,7 +40,7 @@ impl Both {
             let (name, gtids, scn) = (one.file.name, one.gtids, Scn(purged.count()));
             manifests.push(Arc::new(Manifest {
                 name,
-                before,
+                before: before.into(),
                 gtids,
                 scn,
                 archived_s,
@@ -234,7 +234,7 @@ fn every_flipped_bit_after_the_first_event_is_detected_without_panic() {
     for bit in 0..sound.len() * 8 {
         let (mut bytes, mut survey) = (sound.clone(), FileScanner::verifying());
         bytes[bit / 8] ^= 1 << (bit % 8);
-        let mut import = Import::new(Epoch(1), file.before.clone(), None);
+        let mut import = Import::new(Epoch(1), file.before.to_set(), None);
         let imported = import
             .begin(&file.name, false)
             .and(import.take(&bytes))
@@ -336,7 +336,7 @@ fn archive_of_another_history_continues_nothing() {
     let mut both = Both::small();
     let empty = Manifest {
         name: "binlog.000004".to_owned(),
-        before: both.oldest.purged.clone(),
+        before: both.oldest.purged.clone().into(),
         ..Manifest::default()
     };
     both.manifests.push(Arc::new(empty));
@@ -357,7 +357,7 @@ fn files_before_a_fork_are_not_served() {
     // A server that was restored to the first transaction continues the archive.
     let second = Arc::new(Manifest {
         name: "binlog.000004".to_owned(),
-        before: gtids(1, 1),
+        before: gtids(1, 1).into(),
         gtids: gtids(2, 3),
         ..Manifest::default()
     });

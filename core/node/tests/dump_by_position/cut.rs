@@ -35,7 +35,7 @@ proptest! {
         prop_assert_eq!(survey.take(&out).and(survey.finish(&gtids(after + 1, until))), Ok(()));
         prop_assert_eq!(survey.commits_us, Some((COMMITTED_US + after + 1, COMMITTED_US + until)));
         prop_assert_eq!(survey.is_whole(), after == 0);
-        prop_assert!(survey.follows(&file.before).is_ok() && survey.follows(&file.gtids).is_err());
+        prop_assert!(survey.follows(&file.before.to_set()).is_ok() && survey.follows(&file.gtids).is_err());
     }
 
     #[test]

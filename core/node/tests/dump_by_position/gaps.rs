@@ -33,7 +33,7 @@ fn gap_is_announced_from_the_start_and_refused_from_inside() {
         files: Files(vec![(name.clone(), bytes)]),
         manifests: vec![Arc::new(Manifest {
             name: name.clone(),
-            before: gtids(1, 1),
+            before: gtids(1, 1).into(),
             gtids: gtids(2, 2),
             scn: Scn(2),
             first_commit_us: Some(u64::from(RESUMED_S) * 1_000_000),

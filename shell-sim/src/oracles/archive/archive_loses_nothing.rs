@@ -40,10 +40,10 @@ pub fn manifest_is_true(
 ) -> Result<(), Violation> {
     let (name, never_had) = (file.object(), history.never_had());
     let before = history.executed_before(first).minus(&never_had);
-    if file.before.minus(&never_had) != before {
+    if file.before.to_set().minus(&never_had) != before {
         return wrong(
             node,
-            format!("puts {name} after {}, not {before}", file.before),
+            format!("puts {name} after {}, not {before}", file.before.to_set()),
         );
     }
     let number = history.purged().count() + before.count() + file.gtids.count();

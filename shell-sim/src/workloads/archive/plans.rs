@@ -187,7 +187,7 @@ impl NodeArchiver {
                 format: FORMAT,
                 cluster: CLUSTER,
                 name: file.file.name.clone(),
-                before: before.clone(),
+                before: before.clone().into(),
                 gtids: file.gtids.clone(),
                 scn: Scn(number),
                 ..Manifest::default()
@@ -200,6 +200,7 @@ impl NodeArchiver {
         env.probes
             .hit_if(rewind.is_some(), "archive_position_rewound");
         let mut steps = Vec::from_iter(rewind.map(|(scn, entry)| Step::SetPosition(scn, entry)));
+        let (round, files) = &round.narrowed(contents, files);
         for step in round.steps(contents, files) {
             let step = step.map_err(refused)?;
             let (LastScn::Known(scn) | LastScn::Search(scn)) = step.last;

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
-use kingbus_admin_api::binlog::ArchiveStatus;
+use kingbus_admin_api::binlog::{ArchiveStatus, WantedFiles};
 use kingbus_admin_api::endpoints;
 use kingbus_archive::{Backups, Contents};
 use kingbus_archive_storage::{Bucket, Manifests};
@@ -74,6 +74,6 @@ pub(crate) fn list_backups(bucket: &Bucket) -> Result<Backups> {
 
 /// Makes the node list the storage again, and returns what it has found.
 pub(crate) fn refreshed_status(client: &Client) -> Result<ArchiveStatus> {
-    client.call(&endpoints::ARCHIVED_FILES)?;
+    client.call(&endpoints::ARCHIVED_FILES.query(&WantedFiles { newest: Some(0) }))?;
     Ok(client.get(&endpoints::ARCHIVE)?)
 }

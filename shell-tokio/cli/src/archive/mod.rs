@@ -373,6 +373,6 @@ async fn check(bucket: &Bucket, file: &Arc<Manifest>, progress: &mut Progress) -
     Download::schemas(bucket, file).await?;
     scanner
         .finish(&file.gtids)
-        .and_then(|()| scanner.follows(&file.before))
+        .and_then(|()| scanner.follows(&file.before.to_set()))
         .with_context(named)
 }

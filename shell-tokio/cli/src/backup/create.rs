@@ -190,7 +190,7 @@ fn check_archive(client: &Client, bucket: &Bucket) -> Result<()> {
     })?;
     let stored = fetch_status(client)?.status.executed;
     ensure!(
-        stored.intersects(&newest.gtids) || stored.contains_set(&newest.before),
+        stored.intersects(&newest.gtids) || stored.contains_set(&newest.before.to_set()),
         "{url} is the archive of another source. Check --url and --stream."
     );
     ensure!(

@@ -52,7 +52,7 @@ impl RemoteFile {
 
     /// Lists the archived files.
     pub(crate) fn archived(client: &Client) -> Result<Vec<RemoteFile>> {
-        let files = client.get(&endpoints::ARCHIVED_FILES)?;
+        let files = client.get(&endpoints::ARCHIVED_FILES.query(&Default::default()))?;
         let all = files.into_iter().map(
             |ArchivedFile {
                  name,

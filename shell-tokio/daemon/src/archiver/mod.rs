@@ -12,7 +12,9 @@ mod verification;
 
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
-use kingbus_archive_storage::{Archive, Bucket};
+use kingbus_api::status::Status;
+use kingbus_archive::{Interest, LogState, ObjectName};
+use kingbus_archive_storage::{Archive, Bucket, Listing};
 use kingbus_base::types::Index;
 use kingbus_binlog::gtid::Uuid;
 use kingbus_binlog::scn::Scn;
@@ -203,6 +205,22 @@ impl Shared {
             throttle: &self.throttle,
             bucket,
         }
+    }
+
+    /// Lists the files that may have been uploaded since the last listing, and those of these objects.
+    async fn list_newest(
+        &self,
+        status: &Status,
+        mut names: Vec<ObjectName>,
+    ) -> Result<Option<Listing>, ArchiverError> {
+        if let Some(seen) = self.archive().seen() {
+            let files = self.node.files().await?;
+            names.extend(LogState::from(status).awaited_manifests(&seen.contents, &files));
+        }
+        Ok(self
+            .archive()
+            .refresh(status, Interest::Files(names))
+            .await?)
     }
 
     /// Returns the monotonic time for the core's state machines.

@@ -1,15 +1,15 @@
 //! Keeps a node's archive listing current, and reports the archive's lag, errors, corruption
 //! and backups.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use kingbus_api::alert::Kind;
 use kingbus_api::states::DiskState;
 use kingbus_archive::{
-    Backlog, BacklogMonitor, BackupPolicy, Contents, LogState, Notice, Recovery,
+    Backlog, BacklogMonitor, BackupPolicy, Contents, Interest, LogState, Notice, Recovery,
 };
 use kingbus_archive_storage::Listing;
+use kingbus_binlog::gtid::GtidSet;
 use kingbus_platform::metrics::counters::ArchiveGauges;
 use kingbus_platform::os::{self, timestamp};
 use tokio::time::{Instant, sleep};
@@ -31,23 +31,45 @@ const LAG_INTERVAL: Duration = Duration::from_secs(5);
 /// Lists the storage whenever its contents may have changed.
 pub(super) async fn refresh_listing(shared: &Shared) {
     let archive = shared.archive();
-    let age_max = || match archive.seen().is_some() && archive.gauges().waiting == 0 {
-        true => Duration::from_millis(shared.interval_ms()).clamp(LISTING_AGE_MIN, LISTING_AGE_MAX),
-        false => LISTING_AGE_MIN,
+    let interval = || match archive.seen() {
+        Some(_) => {
+            Duration::from_millis(shared.interval_ms()).clamp(LISTING_AGE_MIN, LISTING_AGE_MAX)
+        }
+        None => LISTING_AGE_MIN,
     };
-    let (mut listed, mut listed_at) = (None, Instant::now());
+    let age_max = || match archive.gauges().waiting {
+        0 => LISTING_AGE_MAX,
+        _ => LISTING_AGE_MIN,
+    };
+    // When the newest files were last listed, and when the backups were.
+    let (mut listed, mut listed_at, mut refreshed_at) = (None, Instant::now(), Instant::now());
     while let Some(status) = shared.node.next_status().await {
         let log = LogState::from(&*status);
         let now = Some((archive.settings(), log.archived, log.first));
-        if listed != now || listed_at.elapsed() >= age_max() || archive.is_listing_stale() {
-            if let Err(text) = archive.list(&status).await {
-                // The leader reports the error, and so does every dump that needs the archive.
-                debug!("{text}");
-            }
+        let is_due = refreshed_at.elapsed() >= interval();
+        if is_due || listed != now || listed_at.elapsed() >= age_max() || archive.is_listing_stale()
+        {
+            let listing = if is_due {
+                archive
+                    .refresh(&status, Interest::Recent)
+                    .await
+                    .map_err(Into::into)
+            } else {
+                shared.list_newest(&status, Vec::new()).await
+            };
+            // The leader reports the error, and so does every dump that needs the archive.
+            let listing = listing
+                .inspect_err(|error| debug!("{error}"))
+                .ok()
+                .flatten();
             (listed, listed_at) = (now, Instant::now());
+            if is_due || listing.is_some_and(|listing| listing.is_full) {
+                refreshed_at = listed_at;
+            }
         }
         sleep(INTERVAL).await;
-        shared.lister.wait_until(listed_at + age_max()).await;
+        let next = (refreshed_at + interval()).min(listed_at + age_max());
+        shared.lister.wait_until(next).await;
     }
 }
 
@@ -55,27 +77,34 @@ pub(super) async fn refresh_listing(shared: &Shared) {
 /// backlog it does so every second, because they depend on its age and on the rate of commits.
 pub(super) async fn report(shared: &Shared) {
     let (archive, mut monitor) = (shared.archive(), BacklogMonitor::default());
-    let (mut files, mut listed, mut corruption) = (Arc::<Vec<_>>::default(), None, None);
+    let (mut backlog, mut listed, mut corruption) = (Backlog::default(), None, None);
     let mut reported = Vec::new();
     while let Some(status) = shared.node.next_status().await {
         let log = LogState::from(&*status);
-        let range = Some((log.first, log.current_file.clone()));
-        if listed != range
-            && let Ok(all) = shared.node.files().await
-        {
-            (files, listed) = (all, range.clone());
-        }
         let (seen, now_ms) = (archive.seen(), shared.now_ms());
-        let (backlog, unarchived) = match (archive.settings(), &seen) {
-            (None, _) => Default::default(),
-            (Some(_), Some(seen)) => (
-                archive.backlog(&files, &log),
-                log.unarchived(&seen.contents),
-            ),
-            (Some(_), None) => (
-                archive.backlog(&files, &log),
-                log.unarchived(&Contents::default()),
-            ),
+        let has_archive = archive.settings().is_some();
+        let number = seen.as_ref().map(|seen| seen.number);
+        let inputs = Some((
+            log.first,
+            log.current_file.clone(),
+            log.archived,
+            has_archive,
+            number,
+        ));
+        if listed != inputs
+            && let Ok(files) = shared.node.files().await
+        {
+            backlog = if has_archive {
+                archive.backlog(&files, &log)
+            } else {
+                Backlog::default()
+            };
+            listed.clone_from(&inputs);
+        }
+        let unarchived = match &seen {
+            Some(seen) => log.unarchived(&seen.contents),
+            None if has_archive => log.unarchived(&Contents::default()),
+            None => GtidSet::new(),
         };
         let lag_ms = monitor.lag_ms(unarchived, now_ms);
         let may_wait = status.disk.state == DiskState::Ok && lag_ms < shared.interval_ms();
@@ -121,7 +150,7 @@ pub(super) async fn report(shared: &Shared) {
             shared.node.report_archive_error(error).await;
         }
         sleep(INTERVAL).await;
-        if backlog.files == 0 && listed == range {
+        if backlog.files == 0 && listed == inputs {
             let next = Instant::now() + LAG_INTERVAL;
             shared.reporter.wait_until(next).await;
         }

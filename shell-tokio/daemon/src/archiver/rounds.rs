@@ -6,8 +6,8 @@ use std::time::Duration;
 use kingbus_api::search::SearchKey;
 use kingbus_api::status::Status;
 use kingbus_archive::{
-    Archiver, Cleanup, Conflict, FORMAT, LastScn, LogState, Manifest, OpenStep, OtherWriter, Round,
-    Step, Transfer, check_chain, check_owner,
+    Archiver, Cleanup, Conflict, FORMAT, Interest, LastScn, LogState, Manifest, ObjectName,
+    OpenStep, OtherWriter, Round, Step, Transfer, check_chain, check_owner,
 };
 use kingbus_archive_storage::{Bucket, Listing, ObjectFault};
 use kingbus_base::version::Version;
@@ -17,7 +17,7 @@ use kingbus_node::io::ListedFile;
 use kingbus_platform::os;
 use kingbus_platform::secret::archive_key::Key;
 use object_store::PutMode;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
 use super::Shared;
@@ -28,6 +28,9 @@ use crate::archiver::error::ArchiverError;
 /// Minimum interval between rounds.
 const ROUND_INTERVAL: Duration = Duration::from_millis(500);
 
+/// A round deletes for at most this long, so that a large expiry does not hold up the uploads.
+const DELETING_MAX: Duration = Duration::from_secs(60);
+
 /// Executes the decisions of [`Archiver`].
 pub(super) struct Rounds {
     shared: Arc<Shared>,
@@ -35,6 +38,8 @@ pub(super) struct Rounds {
     archiver: Archiver,
     other_writer: OtherWriter,
     open_file: OpenFile,
+    /// The objects that were written or deleted since the last listing.
+    touched: Vec<ObjectName>,
     /// A separate client, so that readers' connections never wait for this thread.
     bucket: Option<Bucket>,
 }
@@ -47,6 +52,7 @@ impl Rounds {
             archiver: Archiver::default(),
             other_writer: OtherWriter::default(),
             open_file: OpenFile::default(),
+            touched: Vec::new(),
             bucket: None,
         }
     }
@@ -104,16 +110,23 @@ impl Rounds {
         }
         let is_complete = self.upload_all(&round, &listing, status).await?;
         if let Some(listing) = self.list(status).await?.filter(|_| is_complete) {
-            self.clean_up(&round, &listing, status).await?;
+            for cleanup in [Cleanup::Expired, Cleanup::Superseded] {
+                self.clean_up(cleanup, &round, &listing, status).await?;
+            }
             self.archiver.complete(round);
         }
         Ok(())
     }
 
     async fn list(&mut self, status: &Status) -> Result<Option<Listing>, ArchiverError> {
-        let Some(mut listing) = self.shared.archive().list(status).await? else {
+        let Some(mut listing) = self
+            .shared
+            .list_newest(status, self.touched.clone())
+            .await?
+        else {
             return Ok(None);
         };
+        self.touched.clear();
         let bucket = self.bucket.take().filter(|bucket| {
             bucket.settings() == listing.bucket.settings() && !bucket.has_old_credentials()
         });
@@ -133,13 +146,16 @@ impl Rounds {
     ) -> Result<bool, ArchiverError> {
         let (contents, conflict) = (&*listing.contents, |one| conflict(listing, one));
         let files = self.shared.node.files().await?;
-        if let Some((scn, entry)) = LogState::from(status).rewind(contents, &files)
+        let rewind = LogState::from(status).rewind(contents, &files);
+        // While the list of all files is shared, the next request for it has to copy it.
+        let (plan, files) = round.narrowed(contents, &{ files });
+        if let Some((scn, entry)) = rewind
             && self.state_during(round, listing).await?.is_some()
         {
             self.shared.set_position(scn, entry).await?;
         }
         let uploads = self.shared.uploads.clone();
-        for step in round.steps(contents, &files) {
+        for step in plan.steps(contents, &files) {
             let _turn = uploads.uploading.acquire().await;
             let Some(log) = self.state_during(round, listing).await? else {
                 return Ok(false);
@@ -150,7 +166,7 @@ impl Rounds {
         let Some(log) = self.state_during(round, listing).await? else {
             return Ok(false);
         };
-        if let Some(step) = round.open_step(contents, &files).map_err(conflict)? {
+        if let Some(step) = plan.open_step(contents, &files).map_err(conflict)? {
             self.upload_open_file(step, listing, &log).await?;
         }
         Ok(true)
@@ -239,7 +255,7 @@ impl Rounds {
             format: FORMAT,
             cluster: self.cluster,
             name: file.file.name.clone(),
-            before,
+            before: before.into(),
             gtids: file.gtids.clone(),
             key: bucket.settings().keys.first().map(Key::fingerprint),
             ..Manifest::default()
@@ -277,6 +293,7 @@ impl Rounds {
                 None
             }
         };
+        self.touched.push(file.object());
         files.commit(file, history, mode).await?;
         self.archiver.upload_succeeded();
         self.shared
@@ -286,39 +303,67 @@ impl Rounds {
 
     async fn clean_up(
         &mut self,
+        cleanup: Cleanup,
         round: &Round,
         listing: &Listing,
         status: &Status,
     ) -> Result<(), ArchiverError> {
-        let (bucket, contents, mut has_deleted) = (&listing.bucket, &*listing.contents, false);
-        let log = self.state_during(round, listing).await?;
-        let Some(log) = log.filter(|log| check_owner(contents, self.cluster, log).is_ok()) else {
-            return Ok(());
-        };
-        let (age, now_ms) = (
-            (bucket.settings().keep_s, os::unix_time()),
-            self.shared.now_ms(),
-        );
-        for cleanup in [Cleanup::Expired, Cleanup::Superseded] {
-            for object in self
-                .archiver
-                .deletions(cleanup, contents, &log, age, now_ms)
-            {
-                if let Err(text) = bucket.delete(&object).await {
-                    info!("{text}. Retrying in an hour at the earliest");
-                    self.archiver.delete_failed(cleanup, self.shared.now_ms());
-                    break;
-                }
-                if cleanup == Cleanup::Expired && object.is_manifest() {
-                    info!("Deleted {} from the archive: it has expired", object.file);
-                    has_deleted = true;
-                }
+        let mut names = self.deletions(cleanup, round, listing).await?;
+        if !listing.is_full && cleanup.depends_on_backups(&names) {
+            let current = self
+                .shared
+                .archive()
+                .refresh(status, Interest::Recent)
+                .await?;
+            let Some(current) =
+                current.filter(|one| one.bucket.settings() == listing.bucket.settings())
+            else {
+                return Ok(());
+            };
+            names = self.deletions(cleanup, round, &current).await?;
+        }
+        let (deadline, mut names) = (Instant::now() + DELETING_MAX, names.into_iter().peekable());
+        while let Some(object) = names.next() {
+            if let Err(text) = listing.bucket.delete(&object).await {
+                info!("{text}. Retrying in an hour at the earliest");
+                self.archiver.delete_failed(cleanup, self.shared.now_ms());
+                break;
+            }
+            let ends_file = cleanup == Cleanup::Expired && object.is_manifest();
+            if ends_file {
+                info!("Deleted {} from the archive: it has expired", object.file);
+            }
+            if cleanup == Cleanup::Expired && names.peek().is_none() {
+                self.archiver
+                    .expired(&listing.contents, self.shared.now_ms());
+            }
+            let may_stop = ends_file && object.is_binlog();
+            self.touched.push(object);
+            if may_stop && Instant::now() >= deadline {
+                break;
             }
         }
-        if has_deleted {
+        if cleanup == Cleanup::Expired && !self.touched.is_empty() {
             self.list(status).await?;
         }
         Ok(())
+    }
+
+    async fn deletions(
+        &self,
+        cleanup: Cleanup,
+        round: &Round,
+        listing: &Listing,
+    ) -> Result<Vec<ObjectName>, ArchiverError> {
+        let contents = &*listing.contents;
+        let log = self.state_during(round, listing).await?;
+        let Some(log) = log.filter(|log| check_owner(contents, self.cluster, log).is_ok()) else {
+            return Ok(Vec::new());
+        };
+        let age = (listing.bucket.settings().keep_s, os::unix_time());
+        Ok(self
+            .archiver
+            .deletions(cleanup, contents, &log, age, self.shared.now_ms()))
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use kingbus_admin::export_settings;
 use kingbus_api::status::Status;
-use kingbus_archive::{LogState, Object, ObjectName, check_owner};
+use kingbus_archive::{Interest, LogState, Object, ObjectName, check_owner};
 use kingbus_archive_storage::{ArchiveError, Listing};
 use kingbus_binlog::gtid::Uuid;
 use tokio::time::sleep;
@@ -54,7 +54,7 @@ async fn update(
     {
         return Ok(());
     }
-    let Some(mut listing) = shared.archive().list(status).await? else {
+    let Some(mut listing) = shared.archive().refresh(status, Interest::Recent).await? else {
         return Ok(());
     };
     if !has_copy(&listing, &text).await? {
@@ -66,7 +66,11 @@ async fn update(
         listing.bucket.put_settings(&object, &text).await?;
         info!("Archived the settings as {object}");
         delete_expired(&listing).await;
-        listing = shared.archive().list(status).await?.unwrap_or(listing);
+        listing = shared
+            .archive()
+            .refresh(status, Interest::Recent)
+            .await?
+            .unwrap_or(listing);
         // The listing may already show a later version from another node.
         if listing.contents.settings().current().map(|(name, _)| name) != Some(&object) {
             return Ok(());

@@ -4,9 +4,10 @@
 use std::time::Duration;
 
 use kingbus_api::status::Status;
-use kingbus_archive::{LogState, Manifest, Recovery, Verifier};
+use kingbus_archive::{Interest, LogState, Manifest, ObjectKind, ObjectName, Recovery, Verifier};
 use kingbus_archive_storage::{ArchiveError, Bucket, Download, Listing};
 use kingbus_base::types::Index;
+use kingbus_node::io::ListedFile;
 use kingbus_platform::os;
 use tokio::time::sleep;
 use tracing::{info, warn};
@@ -86,7 +87,7 @@ async fn check_backup(shared: &Shared, status: &Status) -> Result<(), ArchiveErr
     let _turn = shared.uploads.checking.acquire().await;
     info!("Reading {} before older backups expire", backup.name);
     let checked = bucket.reopen()?.check_backup(backup).await;
-    shared.archive().list(status).await?;
+    shared.archive().refresh(status, Interest::Recent).await?;
     checked
 }
 
@@ -98,7 +99,15 @@ async fn verify(
 ) -> Result<(), ArchiverError> {
     let (archive, log) = (shared.archive(), LogState::from(status));
     let listing = match before {
-        Some(_) => archive.list(status).await?,
+        Some(_) => {
+            let files = purged_files(&shared.node.files().await?, before);
+            let names = files
+                .iter()
+                .map(|listed| ObjectName::new(&listed.file.name, ObjectKind::Manifest));
+            archive
+                .refresh(status, Interest::Files(names.collect()))
+                .await?
+        }
         None => archive.seen().filter(|_| log.is_leader),
     };
     let Some(Listing {
@@ -108,7 +117,9 @@ async fn verify(
         return Ok(());
     };
     let (files, mut has_failed) = (shared.node.files().await?, false);
-    for file in verifier.due(&contents, &files, before, shared.now_ms()) {
+    let due = verifier.due(&contents, &files, before, shared.now_ms());
+    let files = purged_files(&{ files }, before);
+    for file in due {
         let _turn = shared.uploads.verifying.acquire().await;
         match read(&bucket, &file).await {
             Ok(()) => verifier.passed(&contents, &file, shared.now_ms()),
@@ -135,6 +146,12 @@ async fn verify(
     Err(ArchiverError::Unverified {
         file: file.to_string(),
     })
+}
+
+/// Returns the files before an entry, and the one that follows them.
+fn purged_files(files: &[ListedFile], before: Option<Index>) -> Vec<ListedFile> {
+    let count = files.partition_point(|listed| Some(listed.file.first) < before);
+    files.iter().take(count + 1).cloned().collect()
 }
 
 async fn read(bucket: &Bucket, file: &Manifest) -> Result<(), ArchiveError> {

@@ -23,11 +23,13 @@ impl NodeHandle {
             (page, next) = self.page_of_files(from).await?;
             let files = Arc::make_mut(&mut known);
             files.truncate(files.partition_point(|listed| listed.file.first < from));
-            files.extend(page);
+            // A clone has no spare capacity.
+            files.extend_from_slice(&page);
         }
         let status = self.current_status().await?;
-        let stored = Index(status.first)..=Index(status.applied);
-        Arc::make_mut(&mut known).retain(|listed| stored.contains(&listed.file.first));
+        let files = Arc::make_mut(&mut known);
+        files.truncate(files.partition_point(|listed| listed.file.first.0 <= status.applied));
+        files.drain(..files.partition_point(|listed| listed.file.first.0 < status.first));
         Ok(known.clone())
     }
 

@@ -14,7 +14,7 @@ libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     let _: u64 = inventory.files().iter().map(|file| file.bytes).sum();
     for file in inventory.files() {
         let start = RetainedStart {
-            purged: file.before.clone(),
+            purged: file.before.to_set(),
             scn: file.scn_of(1),
             file: Some(file.name.clone()),
         };

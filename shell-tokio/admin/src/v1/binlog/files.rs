@@ -1,16 +1,18 @@
 //! Serves the archive endpoints and binlog file downloads.
 
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use axum::extract::Path;
+use axum::extract::rejection::QueryRejection;
+use axum::extract::{Path, Query};
 use axum::http::{StatusCode, header};
 use axum::response::Response;
 use axum::{Extension, Json};
-use kingbus_admin_api::binlog::{ArchiveStatus, ArchivedFile, RecoverableRange};
+use kingbus_admin_api::binlog::{ArchiveStatus, ArchivedFile, RecoverableRange, WantedFiles};
 use kingbus_api::dump_errors::DumpError;
 use kingbus_api::refusal::{ErrorCode, Refusal};
-use kingbus_archive::{LogState, Recoverable, RetainedStart};
+use kingbus_archive::{Interest, LogState, Recoverable, RetainedStart};
 use kingbus_archive_storage::Download;
 use kingbus_mysql_port::local_dump::{Ended, LocalFile};
 use kingbus_platform::metrics::gauge::CountGuard;
@@ -20,6 +22,7 @@ use tokio::sync::mpsc;
 use tracing::warn;
 
 use crate::server::connections::ConnectionSlot;
+use crate::server::errors::Failure;
 use crate::server::signature::FileContent;
 use crate::server::streaming::streaming_body;
 use crate::{Port, error, refused};
@@ -71,7 +74,7 @@ pub(crate) async fn archive(port: Port) -> Result<Json<ArchiveStatus>, Response>
         // Binlog purged since the listing may also have been archived since then.
         let oldest = Some(&log.start).filter(|_| seen.is_current(&status));
         answer.files = Some(files.len());
-        answer.bytes = files.iter().map(|file| file.bytes).sum();
+        answer.bytes = seen.inventory.bytes();
         answer.first_file = files.first().map(|file| file.name.clone());
         answer.last_file = files.last().map(|file| file.name.clone());
         answer.flaws = seen.contents.problems(oldest);
@@ -86,31 +89,29 @@ pub(crate) async fn archive(port: Port) -> Result<Json<ArchiveStatus>, Response>
 pub(crate) async fn archived(
     port: Port,
     Extension(stay): Extension<ConnectionSlot>,
+    query: Result<Query<WantedFiles>, QueryRejection>,
 ) -> Result<Json<Vec<ArchivedFile>>, Response> {
     stay.remove_deadline();
+    let Query(WantedFiles { newest }) = query.map_err(Failure::from)?;
     let status = port.status().await?;
-    let seen = port
-        .dumps
-        .archive()
-        .list(&status)
-        .await
-        .map_err(unavailable)?;
-    let inventory = seen.map(|seen| seen.inventory).unwrap_or_default();
-    let mut gaps = inventory
-        .gaps(Some(&RetainedStart::from(&*status)))
-        .into_iter()
-        .peekable();
-    let all = inventory.files().iter().map(|file| ArchivedFile {
+    let interest = newest.map_or(Interest::All, |_| Interest::Recent);
+    let seen = port.dumps.archive().refresh(&status, interest).await;
+    let inventory = seen
+        .map_err(unavailable)?
+        .map(|seen| seen.inventory)
+        .unwrap_or_default();
+    let files = inventory.files();
+    let files = &files[newest.map_or(0, |newest| files.len().saturating_sub(newest))..];
+    let gaps = inventory.gaps(Some(&RetainedStart::from(&*status)));
+    let mut gaps = BTreeMap::from_iter(gaps.into_iter().map(|gap| (gap.after, gap.missing)));
+    let all = files.iter().map(|file| ArchivedFile {
         name: file.name.clone(),
         bytes: file.bytes,
         sha256: file.sha256.clone(),
         last_commit: file.last_commit.clone(),
-        before: file.before.clone(),
+        before: file.before.to_set(),
         gtids: file.gtids.clone(),
-        gap: gaps
-            .next_if(|gap| gap.after == file.name)
-            .map(|gap| gap.missing)
-            .unwrap_or_default(),
+        gap: gaps.remove(&file.name).unwrap_or_default(),
     });
     Ok(Json(all.collect()))
 }

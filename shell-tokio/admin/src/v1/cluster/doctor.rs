@@ -8,6 +8,7 @@ use futures_util::future::join_all;
 use kingbus_admin_api::headers::is_loopback;
 use kingbus_admin_api::source::leaders_source;
 use kingbus_api::doctor::Diagnosis;
+use kingbus_archive::Interest;
 use kingbus_ingest::{Identity, check, inspect, reseal};
 use kingbus_log::state::catalog::{Catalog, SourceDefinition};
 use kingbus_mysql::Observation;
@@ -80,7 +81,12 @@ pub(crate) async fn doctor(
         };
         sinks.push((name.clone(), warnings));
     }
-    let archive_error = port.dumps.archive().list(&status).await.err();
+    let archive_error = port
+        .dumps
+        .archive()
+        .refresh(&status, Interest::Recent)
+        .await
+        .err();
     Ok(Json(diagnose(&Evidence {
         status: &status,
         replication: leaders_source(&status),

@@ -119,11 +119,12 @@ impl Files {
         let Some(Origin::Archived(_, last)) = self.all.last().map(|file| &file.origin) else {
             return true;
         };
-        last.gtids.contains_set(&executed.minus(&last.before))
+        last.gtids
+            .contains_set(&executed.minus(&last.before.to_set()))
     }
 
     fn archived(bucket: &Bucket, manifests: &[Arc<Manifest>]) -> Result<Files> {
-        let mut purged = manifests.last().context(EMPTY)?.before.clone();
+        let mut purged = manifests.last().context(EMPTY)?.before.to_set();
         manifests
             .iter()
             .for_each(|file| purged.subtract(&file.gtids));
