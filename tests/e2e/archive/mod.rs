@@ -2,6 +2,7 @@
 
 mod files;
 mod integrity;
+mod large;
 mod read_through;
 mod services;
 
