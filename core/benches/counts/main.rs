@@ -13,6 +13,7 @@ mod baseline;
 #[allow(dead_code)]
 mod client;
 mod cluster;
+mod growth;
 mod gtids;
 mod input;
 mod log;
@@ -66,6 +67,7 @@ fn run_cases() {
     peers::cases();
     start::cases();
     paths::cases();
+    growth::cases();
 }
 
 /// Measures `work`, which performs an operation `times` times.

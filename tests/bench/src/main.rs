@@ -17,6 +17,7 @@ mod encryption;
 mod failover;
 mod fanout;
 mod fleet_load;
+mod growth;
 mod ingest;
 mod labels;
 mod latency;
@@ -74,6 +75,7 @@ struct Arguments {
     /// cdc-schema),
     /// application (or application-local, application-distant),
     /// switchover, backup (or backup-few, backup-many), compare,
+    /// growth (or growth-files, growth-tables, growth-rows),
     /// streams (or streams-many, streams-backlogs, streams-threads),
     /// simulator or hour, which runs only when it is named;
     /// with --against turn, or of it turn-latency, turn-idle, turn-drain, turn-fanout (each -small or
@@ -105,7 +107,7 @@ struct Arguments {
 }
 
 /// The benchmark parts, in execution order.
-const PARTS: [&str; 54] = [
+const PARTS: [&str; 57] = [
     "limits",
     "small",
     "large",
@@ -139,6 +141,9 @@ const PARTS: [&str; 54] = [
     "archive-restore",
     "backup-few",
     "backup-many",
+    "growth-files",
+    "growth-tables",
+    "growth-rows",
     "scrub-writes",
     "scrub-small",
     "scrub-large",
@@ -306,6 +311,9 @@ fn run(part: &str, arguments: &Arguments, figures: &mut Results) {
         "archive-restore" => archive::restore(arguments, figures),
         "backup-few" => backup::run(arguments, "few", figures),
         "backup-many" => backup::run(arguments, "many", figures),
+        "growth-files" => growth::files::run(arguments, figures),
+        "growth-tables" => growth::tables::tenants(arguments, figures),
+        "growth-rows" => growth::tables::rows(arguments, figures),
         "scrub-writes" => scrub::writes(arguments, figures),
         "scrub-small" => scrub::reads(arguments, figures, Size::Small),
         "scrub-large" => scrub::reads(arguments, figures, Size::Large),

@@ -45,6 +45,7 @@ pub(crate) fn targets(figures: &Results) -> Vec<Target> {
     all.cdc();
     all.archive();
     all.backups();
+    all.growth();
     all.memory();
     all.targets
 }
@@ -92,6 +93,32 @@ impl Measured<'_> {
             ),
         ] {
             self.at_least(name, self.ratio(figure, beside), Some(wanted));
+        }
+    }
+
+    fn growth(&mut self) {
+        for (kind, size, job, wanted) in [
+            ("files", 10_000, "rotation_node", 1.5),
+            ("files", 10_000, "status_node", 1.5),
+            ("files", 10_000, "start_node", 2.0),
+            ("files", 10_000, "backups_command", 2.0),
+            ("tables", 5_000, "ddl_node", 2.0),
+            ("tables", 5_000, "snapshot_node", 12.0),
+            ("tables", 5_000, "source_node", 12.0),
+            ("rows", 20_000, "undo_server", 12.0),
+        ] {
+            let [small, large] =
+                [size, 10 * size].map(|size| format!("growth_{kind}_{size}_{job}_ms"));
+            let name = format!("{} / at a tenth", label(&large));
+            self.at_most(&name, self.ratio(&large, &small), Some(wanted));
+        }
+        for (name, wanted) in [
+            ("growth_files_100000_node_mib", 150.0),
+            ("growth_tables_50000_node_mib", 300.0),
+            ("growth_tables_50000_undo_server_ms", 120_000.0),
+            ("growth_rows_200000_undo_ratio", 4.0),
+        ] {
+            self.at_most(name, self.median(name), Some(wanted));
         }
     }
 
