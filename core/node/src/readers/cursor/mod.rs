@@ -329,7 +329,9 @@ impl Cursor {
     pub(crate) fn allow(&mut self, bytes: Option<u64>) {
         let left = self.allowance.unwrap_or(0);
         let added = bytes.map(|bytes| left.saturating_add_unsigned(bytes));
-        self.allowance = added.map(|bytes| bytes.min(REPLICA_CREDIT_BYTES as i64));
+        // What is in flight keeps the link busy, so nothing is saved up until half of that has drained.
+        let bytes_max = (self.credit - REPLICA_CREDIT_BYTES as i64 / 2).max(0);
+        self.allowance = added.map(|bytes| bytes.min(bytes_max));
     }
 
     /// Advances as far as the credit and the loaded data allow.
