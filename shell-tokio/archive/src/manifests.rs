@@ -37,7 +37,7 @@ const KEYS: [&str; 6] = ["format", "cluster", "whole", "scn", "before", "gtids"]
 #[derive(Default)]
 pub struct Manifests {
     cache: ListingCache,
-    /// When each manifest that could not be read is requested again, by the next full listing.
+    /// When each manifest that could not be read is requested again.
     retries: BTreeMap<ObjectName, Instant>,
 }
 
@@ -59,10 +59,8 @@ impl Manifests {
         extent: &Extent,
         files_max: usize,
     ) -> Result<Contents, ArchiveError> {
-        let (now, is_full) = (Instant::now(), *extent == Extent::all());
-        let is_due =
-            |name: &ObjectName, at: &mut Instant| *at <= now && (is_full || !name.is_binlog());
-        for (name, _) in self.retries.extract_if(.., is_due) {
+        let now = Instant::now();
+        for (name, _) in self.retries.extract_if(.., |_, at| *at <= now) {
             self.cache.forget_read(&name);
         }
         for _ in 0..LISTINGS_MAX {
@@ -75,6 +73,7 @@ impl Manifests {
             self.look_up(bucket, self.cache.unknown().into_iter().collect())
                 .await?;
         }
+        let is_full = *extent == Extent::all();
         let corrupt = bucket.failures.among(self.cache.objects(), is_full);
         Ok(self.cache.contents(corrupt))
     }
