@@ -15,6 +15,8 @@ libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
         };
         history.follow(number, &statement);
     }
-    let encoded = history.encode(kingbus_base::version::Version::LAST).expect("a small history");
+    let encoded = history
+        .encode(kingbus_base::version::Version::LAST)
+        .expect("a small history");
     assert_eq!(History::decode(&encoded), Some(history));
 });
