@@ -21,8 +21,10 @@ use crate::scan::{
     changes_no_data, drops_database, is_drop_database, put_tagged, shortened, starts_with_any,
 };
 
-/// Bounds the tables of one undo, and the cache of them.
-const TABLES_MAX: usize = 10_000;
+/// Bounds the tables of one undo.
+const TABLES_MAX: usize = 500_000;
+
+const CACHED_TABLES_MAX: usize = 10_000;
 
 /// An unchanged value is sent for foreign keys and generated columns, up to the length of an index key.
 const UNCHANGED_BYTES_MAX: usize = 3_072;
@@ -123,9 +125,9 @@ impl Extractor {
                 scn: of.scn,
                 op,
                 table,
+                newest: 0,
             };
-            serde_json::to_writer(&mut *out, &note).expect("it has only strings and numbers");
-            out.push(b'\n');
+            note.put(out);
         } else {
             let text = format!(
                 "more than {TABLES_MAX} tables are lost or left out. Select fewer with --tables"
@@ -230,7 +232,7 @@ impl Extractor {
                 .iter()
                 .map(|key| key.ordered_for(table).map_err(ExtractError::Key))
                 .collect::<Result<_, _>>()?;
-            if self.keys.len() >= TABLES_MAX {
+            if self.keys.len() >= CACHED_TABLES_MAX {
                 self.keys.clear();
             }
             self.keys.insert(selected.serial, keys);
@@ -266,7 +268,7 @@ impl Extractor {
             put_tagged(out, b'T', logged);
             next
         });
-        if self.indexes.len() >= TABLES_MAX {
+        if self.indexes.len() >= CACHED_TABLES_MAX {
             self.indexes.clear();
         }
         self.indexes.insert(variant, index);
@@ -451,12 +453,16 @@ impl Scanner for Extractor {
         if let Some(at) = self.matched.iter().position(|matched| !matched) {
             put_tagged(out, b'K', &self.scope.keys[at].text());
         }
-        for ((database, table), gtid) in self.repeats.reversed() {
-            put_tagged(
-                out,
-                b'O',
-                &(Obstacle::Repeats, format!("{gtid}: {database}.{table}")),
-            );
+        for (table, newest, gtid) in self.repeats.reversed() {
+            let text = format!("{gtid}: {}.{}", table.0, table.1);
+            put_tagged(out, b'O', &(Obstacle::Repeats, text));
+            let note = Note {
+                scn: self.scope.range.1,
+                op: NoteKind::Reversed,
+                table: table.clone(),
+                newest,
+            };
+            note.put(out);
         }
         put_tagged(out, b'E', &self.scope.range);
     }

@@ -85,6 +85,8 @@ pub struct Options {
     pub is_open_ended: bool,
     /// Whether the result is SQL that someone else runs, perhaps more than once.
     pub is_script: bool,
+    /// Whether an earlier run of `--apply` may have reversed the newest changes.
+    pub is_resumed: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

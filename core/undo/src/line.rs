@@ -52,6 +52,16 @@ pub(crate) struct Note {
     pub(crate) scn: u64,
     pub(crate) op: NoteKind,
     pub(crate) table: Name,
+    /// See [`NoteKind::Reversed`].
+    #[serde(default)]
+    pub(crate) newest: u64,
+}
+
+impl Note {
+    pub(crate) fn put(&self, out: &mut Vec<u8>) {
+        serde_json::to_writer(&mut *out, self).expect("it has only strings and numbers");
+        out.push(b'\n');
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -61,6 +71,8 @@ pub(crate) enum NoteKind {
     Omitted,
     /// It was changed without rows that can be reversed. An empty name stands for a whole database.
     Lost,
+    /// It has no key, and later transactions have reversed some of its `newest` selected changes.
+    Reversed,
 }
 
 /// How the values of a column are compared.

@@ -1,6 +1,7 @@
 //! Recognizes that changes of a table without a key have been undone before. With a key, a second undo would
 //! stop at a conflict.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use kingbus_base::fingerprint::Fingerprint;
@@ -18,9 +19,12 @@ pub(crate) struct Repeats {
 
 #[derive(Debug, Default)]
 struct Changes {
-    selected: BTreeSet<u64>,
-    /// The first transaction that reversed one of them.
-    reversed_by: Option<String>,
+    /// The fingerprint and number of each one that has not been reversed. Of equal changes, the newest comes
+    /// first, as in an undo.
+    selected: BTreeSet<(u64, Reverse<u64>)>,
+    count: u64,
+    /// The number of the oldest one that has been reversed, and the first transaction that reversed any.
+    reversed: Option<(u64, String)>,
 }
 
 impl Repeats {
@@ -34,7 +38,9 @@ impl Repeats {
             return;
         }
         let changes = self.tables.entry(name(table)).or_default();
-        changes.selected.insert(fingerprint(before, after));
+        let change = (fingerprint(before, after), Reverse(changes.count));
+        changes.selected.insert(change);
+        changes.count += 1;
         if changes.selected.len() > CHANGES_MAX {
             changes.selected.pop_last();
         }
@@ -47,20 +53,30 @@ impl Repeats {
         [before, after]: [&[Cell<'_>]; 2],
         transaction: impl FnOnce() -> String,
     ) {
-        if table.key.is_empty()
-            && let Some(changes) = self.tables.get_mut(&name(table))
-            && changes.reversed_by.is_none()
-            && changes.selected.contains(&fingerprint(after, before))
-        {
-            changes.reversed_by = Some(transaction());
+        if !table.key.is_empty() {
+            return;
+        }
+        let Some(changes) = self.tables.get_mut(&name(table)) else {
+            return;
+        };
+        let wanted = fingerprint(after, before);
+        let equal = (wanted, Reverse(u64::MAX))..=(wanted, Reverse(0));
+        let Some((_, Reverse(number))) = changes.selected.extract_if(equal, |_| true).next() else {
+            return;
+        };
+        match &mut changes.reversed {
+            Some((oldest, _)) => *oldest = number.min(*oldest),
+            None => changes.reversed = Some((number, transaction())),
         }
     }
 
-    /// Returns each table in which a change has been reversed, and the transaction that did that.
-    pub(crate) fn reversed(&self) -> impl Iterator<Item = (&Name, &str)> {
-        self.tables
-            .iter()
-            .filter_map(|(name, changes)| Some((name, changes.reversed_by.as_deref()?)))
+    /// Returns each table in which changes have been reversed, how many of its newest changes include them
+    /// all, and the first transaction that reversed one.
+    pub(crate) fn reversed(&self) -> impl Iterator<Item = (&Name, u64, &str)> {
+        self.tables.iter().filter_map(|(name, changes)| {
+            let (oldest, transaction) = changes.reversed.as_ref()?;
+            Some((name, changes.count - oldest, &**transaction))
+        })
     }
 }
 

@@ -38,6 +38,7 @@ fn are_safe(version: Version) {
     run_that_waited_for_another_does_not_start_afresh(&stage);
     target_must_have_the_transactions_and_take_writes(&stage);
     tables_without_a_key_are_not_scanned_for_each_row(&stage);
+    resumed_run_notices_an_undo_of_its_remaining_rows(&stage);
     stale_binlog_is_named(&stage);
 }
 
@@ -296,6 +297,36 @@ fn tables_without_a_key_are_not_scanned_for_each_row(stage: &Stage) {
     assert!(output.contains("already reversed"), "{output}");
     let (output, _) = apply(stage, stage.source.port(), &[&mistake, "--ignore=repeats"]);
     assert!(output.contains("Difference: d.keyless"), "{output}");
+}
+
+fn resumed_run_notices_an_undo_of_its_remaining_rows(stage: &Stage) {
+    stage.run(&[
+        "CREATE TABLE d.debits (cents INT)",
+        "CREATE TABLE d.credits (cents INT)",
+        "CREATE TABLE d.totals (id INT PRIMARY KEY, cents INT)",
+        "INSERT INTO d.debits VALUES (1), (1)",
+        "INSERT INTO d.credits VALUES (2), (2)",
+        "INSERT INTO d.totals VALUES (3, 0)",
+    ]);
+    let mistake = stage.run(&[
+        "BEGIN",
+        "DELETE FROM d.debits",
+        "DELETE FROM d.totals",
+        "DELETE FROM d.credits",
+        "COMMIT",
+    ]);
+    stage.run(&["INSERT INTO d.totals VALUES (3, 9)"]);
+    let port = stage.source.port();
+    let whole = [&mistake, "--batch-size=1"];
+    let (output, _) = apply(stage, port, &whole);
+    assert!(output.contains("2 of 5 row changes are"), "{output}");
+    stage.run(&["DELETE FROM d.totals"]);
+
+    assert!(apply(stage, port, &[&mistake, "--tables=d.debits"]).1);
+    let (output, is_done) = apply(stage, port, &whole);
+    assert!(!is_done && output.contains("reversed twice"), "{output}");
+    assert_eq!(rows_of(&stage.source, "debits"), "1 1");
+    assert_eq!(rows_of(&stage.source, "credits"), "2 2");
 }
 
 fn stale_binlog_is_named(stage: &Stage) {

@@ -1,9 +1,10 @@
 //! Divides the statements of an undo into transactions, and interprets the server's replies.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use kingbus_base::fingerprint::Fingerprint;
 use kingbus_base::text::printable;
+use kingbus_schema::Name;
 
 use super::{Event, Progress};
 use crate::script::change::Change;
@@ -31,6 +32,8 @@ pub struct Batches<'a> {
     fingerprint: Fingerprint,
     progress: Progress,
     has_begun: bool,
+    /// The part of [`Plan::reversed`] that the skipped changes do not explain.
+    reversed: BTreeMap<Name, u64>,
 }
 
 /// Why the server has refused a statement.
@@ -75,6 +78,7 @@ impl<'a> Batches<'a> {
             fingerprint: Fingerprint::default(),
             progress: Progress::default(),
             has_begun: false,
+            reversed: plan.reversed.clone(),
         }
     }
 
@@ -120,9 +124,19 @@ impl<'a> Batches<'a> {
 
     /// Like [`take`](Self::take), for a line that an earlier run has committed.
     pub fn skip(&mut self, line: Option<&[u8]>) {
+        let before = self.processed();
         self.take(line);
         self.script.end_transaction();
         self.script.output().clear();
+        if !self.reversed.is_empty() {
+            let skipped = (self.processed() - before) as usize;
+            for nth in self.written.len().saturating_sub(skipped)..self.written.len() {
+                let name = self.change(nth).table.usage.logged.name.clone();
+                if let Some(count) = self.reversed.get_mut(&name) {
+                    *count = count.saturating_sub(1);
+                }
+            }
+        }
         self.written.drain(..self.written.len().saturating_sub(1));
     }
 
@@ -135,6 +149,7 @@ impl<'a> Batches<'a> {
         Event::Skipped {
             processed: self.processed(),
             fingerprint: self.fingerprint.value(),
+            has_repeats: self.reversed.values().any(|count| *count > 0),
         }
     }
 

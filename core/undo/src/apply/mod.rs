@@ -95,6 +95,8 @@ pub enum Event {
     Skipped {
         processed: u64,
         fingerprint: u64,
+        /// Whether any of the remaining changes has already been reversed.
+        has_repeats: bool,
     },
     Verified(bool),
     Written {
@@ -124,6 +126,11 @@ pub enum ResumeError {
     UnknownOutcome,
     #[error("a non-transactional table without a key may have a part of the last batch")]
     NotTransactional,
+    #[error(
+        "another transaction has since reversed some of the remaining changes of a table without a key, \
+         and they would be reversed twice"
+    )]
+    Repeats,
 }
 
 impl Selection {
@@ -159,13 +166,14 @@ impl Apply {
         };
         let state = if journal.doubt.is_some() {
             State::Observing
+        } else if journal.has_progress() {
+            State::Skipping
         } else {
-            resumed(&journal)
+            State::Confirming
         };
         Ok(Apply {
             journal,
             server,
-
             state,
         })
     }
@@ -200,8 +208,9 @@ impl Apply {
                 Event::Skipped {
                     processed,
                     fingerprint,
+                    has_repeats,
                 },
-            ) => self.skipped(processed, fingerprint)?,
+            ) => self.skipped(processed, fingerprint, has_repeats)?,
             (State::Verifying, Event::Verified(true)) => State::Confirming,
             (State::Verifying, Event::Verified(false)) => return Err(ResumeError::LostBatches),
             (State::Confirming, Event::Done) => self.confirmed(),
@@ -258,10 +267,15 @@ impl Apply {
         {
             self.journal.committed = doubt.progress;
         }
-        Ok(resumed(&self.journal))
+        Ok(State::Skipping)
     }
 
-    fn skipped(&self, processed: u64, fingerprint: u64) -> Result<State, ResumeError> {
+    fn skipped(
+        &self,
+        processed: u64,
+        fingerprint: u64,
+        has_repeats: bool,
+    ) -> Result<State, ResumeError> {
         let committed = &self.journal.committed;
         if processed != committed.processed
             || committed
@@ -270,8 +284,11 @@ impl Apply {
         {
             return Err(ResumeError::OtherRows);
         }
+        if has_repeats {
+            return Err(ResumeError::Repeats);
+        }
         // Only the rows can tell whether a journal of version 1.0 belongs to this server.
-        if self.journal.server.is_none() {
+        if self.journal.server.is_none() && processed > 0 {
             return Ok(State::Verifying);
         }
         Ok(State::Confirming)
@@ -324,14 +341,6 @@ impl Apply {
         let progress = doubt.progress.clone();
         self.journal.doubt = (!is_repeatable).then_some(doubt);
         State::SavingDoubt(progress)
-    }
-}
-
-fn resumed(journal: &Journal) -> State {
-    if journal.committed.processed > 0 {
-        State::Skipping
-    } else {
-        State::Confirming
     }
 }
 

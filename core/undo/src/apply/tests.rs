@@ -82,6 +82,7 @@ impl World {
                 return Event::Skipped {
                     processed,
                     fingerprint: processed,
+                    has_repeats: self.applied[processed as usize..].contains(&1),
                 };
             }
             Action::Verify => return Event::Verified(self.applied[self.batch.end - 1] > 0),
@@ -298,6 +299,15 @@ fn first_batch_that_cannot_roll_back_is_not_repeated() {
         world.run(selection, |_, _| None),
         Err(ResumeError::NotTransactional)
     );
+}
+
+#[test]
+fn changes_that_someone_else_has_reversed_stop_a_resumed_run() {
+    for is_committed in [false, true] {
+        let mut world = interrupted_at_commit(is_committed);
+        world.applied[ROWS - 1] = 1;
+        assert_eq!(world.finish(), Err(ResumeError::Repeats));
+    }
 }
 
 #[test]

@@ -28,6 +28,10 @@ impl Caveats {
         }
     }
 
+    pub(super) fn dismiss(&mut self, obstacle: Obstacle) {
+        self.obstacles.remove(&obstacle);
+    }
+
     pub(super) fn warn(&mut self, (database, table): &Name, text: &'static str) {
         self.warnings
             .entry(text)

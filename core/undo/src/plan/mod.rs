@@ -56,6 +56,7 @@ pub struct Planner {
     caveats: Caveats,
     /// The tables that only a backup can bring back.
     lost: BTreeSet<Name>,
+    reversed: BTreeMap<Name, u64>,
     /// The GTID of the first transaction with selected rows or an obstacle.
     first_gtid: Option<String>,
     /// The first and the last transaction, once the scan has ended.
@@ -76,6 +77,9 @@ pub struct Plan {
     /// By the index in the lines. `None` for rows that cannot be reversed.
     tables: Vec<Option<Table>>,
     pub(crate) repeats: Repeats,
+    /// How many of the newest changes of each table an earlier run must have committed. Otherwise someone
+    /// else has reversed one that is still to come.
+    pub(crate) reversed: BTreeMap<Name, u64>,
     pub(crate) has_replace: bool,
     /// What the target must have executed.
     pub(crate) gtids: GtidSet,
@@ -168,6 +172,12 @@ impl Planner {
                 range.1
             )));
         }
+        if options.ignores(Obstacle::Repeats) {
+            self.reversed.clear();
+        } else if options.is_resumed && !self.reversed.is_empty() {
+            // `Apply` finds out whether they are its own.
+            self.caveats.dismiss(Obstacle::Repeats);
+        }
         let tables = self.review_tables(&options, &source);
         let changes = changes_by_name(&tables);
         let rows = changes.iter().map(TableChanges::rows).sum();
@@ -194,15 +204,17 @@ impl Planner {
             options,
             tables,
             repeats: self.repeats,
+            reversed: self.reversed,
             has_replace: self.has_replace,
             gtids: self.gtids,
         })
     }
 
-    fn take_note(&mut self, Note { op, table, .. }: Note) {
-        match op {
-            NoteKind::Omitted => self.caveats.warn(&table, OMITTED),
-            NoteKind::Lost => drop(self.lost.insert(table)),
+    fn take_note(&mut self, note: Note) {
+        match note.op {
+            NoteKind::Omitted => self.caveats.warn(&note.table, OMITTED),
+            NoteKind::Lost => drop(self.lost.insert(note.table)),
+            NoteKind::Reversed => drop(self.reversed.insert(note.table, note.newest)),
         }
     }
 

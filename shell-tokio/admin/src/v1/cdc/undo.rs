@@ -54,6 +54,7 @@ pub(crate) async fn sql(
         commits_each_change: false,
         is_open_ended: query.is_open_ended(),
         is_script: true,
+        is_resumed: false,
     };
     let reserve = |bytes| {
         caller

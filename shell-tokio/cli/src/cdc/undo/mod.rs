@@ -215,19 +215,15 @@ impl UndoArgs {
             drop((planner, spool));
             (planner, spool) = scan(client, server, &request)?;
         }
-        let mut ignored = self.ignore.clone();
-        if saved.is_some_and(Journal::has_progress) {
-            // The rows that a resumed run has restored are its own.
-            ignored.push(Obstacle::Repeats);
-        }
         let options = Options {
             on_conflict: self.on_conflict,
-            ignored,
+            ignored: self.ignore.clone(),
             time_zone: self.time_zone.clone(),
             exempt_columns: self.exempt_columns.clone(),
             commits_each_change: self.server.batch_size.get() == 1,
             is_open_ended: self.query(range).is_open_ended(),
             is_script: !self.server.apply && !self.server.confirm.is_dry_run(),
+            is_resumed: saved.is_some_and(Journal::has_progress),
         };
         let plan = planner.finish(options, source)?;
         if let Some(mut order) = CascadeOrder::new(&plan) {

@@ -77,10 +77,18 @@ impl StateFile {
     }
 
     pub(super) fn unusable(&self, error: &ResumeError) -> anyhow::Error {
-        anyhow!(
-            "Cannot resume, because {}. {}",
-            printable(&error.to_string()),
+        let advice = if *error == ResumeError::Repeats {
+            format!(
+                "If that was another undo, delete {}, and undo any other tables with --tables. Otherwise, \
+                 add --ignore repeats.",
+                self.path.display()
+            )
+        } else {
             self.advice()
+        };
+        anyhow!(
+            "Cannot resume, because {}. {advice}",
+            printable(&error.to_string())
         )
     }
 
