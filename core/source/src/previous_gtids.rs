@@ -40,6 +40,8 @@ pub struct History {
     run: Option<(Tsid, u64, u64)>,
     /// Purged on the source and not stored: either missing, or never in its binlog.
     doubtful: GtidSet,
+    /// The source's own GTIDs that it had purged at the login, and that no file header has listed.
+    unlogged: GtidSet,
     sequences: Sequences,
 }
 
@@ -62,8 +64,25 @@ impl History {
             has: asked,
             run: None,
             doubtful,
+            unlogged: GtidSet::new(),
             sequences,
         }
+    }
+
+    /// Takes MySQL's `gtid_purged`. It has the server's own GTIDs too if a dump of that server was loaded.
+    pub fn set_purged(&mut self, purged: &GtidSet) {
+        if let Some(own) = self.own.filter(|own| own.as_mariadb().is_none()) {
+            self.unlogged = purged.of_uuid(own);
+        }
+    }
+
+    pub(super) fn has_unlogged_gtids(&self) -> bool {
+        !self.unlogged.is_empty()
+    }
+
+    /// Records a file header. Every later one must list its GTIDs too.
+    pub(super) fn note_header(&mut self, names: &GtidSet) {
+        self.unlogged.subtract(names);
     }
 
     /// Whether the events come from a running server. Imported files have the nil UUID.
@@ -110,7 +129,11 @@ impl History {
     pub(super) fn lost(&mut self, names: &GtidSet) -> GtidSet {
         self.settle();
         match self.own {
-            Some(own) => self.has.of_uuid(own).minus(&self.has.executed_by(names)),
+            Some(own) => self
+                .has
+                .of_uuid(own)
+                .minus(&self.has.executed_by(names))
+                .minus(&self.unlogged),
             None => GtidSet::new(),
         }
     }
@@ -133,6 +156,16 @@ mod tests {
         let text = text.replace('A', "8bc176b8-e510-11f1-b9c4-02fc00000001");
         let text = text.replace('B', "dec9ae63-e513-11f1-a673-02fc00000001");
         text.parse().expect("a set")
+    }
+
+    #[test]
+    fn own_gtids_that_no_header_has_listed_are_not_lost() {
+        let own = set("A:1").tsids().next().expect("one").uuid;
+        let mut history = History::new(own, set("A:1-9"), set(""), None);
+        history.set_purged(&set("A:1-7"));
+        history.note_header(&set("A:6-7"));
+        assert_eq!(history.lost(&set("A:6-9")), set(""));
+        assert_eq!(history.lost(&set("")), set("A:6-9"));
     }
 
     #[test]

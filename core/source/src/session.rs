@@ -78,6 +78,7 @@ enum Phase {
         semi_sync: bool,
         server_uuid: Uuid,
         release: Release,
+        purged: GtidSet,
     },
     /// Preparing a dump from MariaDB.
     Positioning(Preparation, dump::DumpOptions),
@@ -345,6 +346,7 @@ impl Session {
                 semi_sync: facts.semi_sync,
                 server_uuid: facts.server_uuid,
                 release: Release::of(&facts.version),
+                purged: facts.purged.clone(),
             },
         };
         self.outputs.push_back(Output::Established(facts));
@@ -360,10 +362,12 @@ impl Session {
             semi_sync,
             server_uuid,
             release,
+            ref mut purged,
         } = self.phase
         else {
             return Ok(());
         };
+        let purged = std::mem::take(purged);
         self.heard_ms = self.now_ms;
 
         let last = stored.as_ref().and_then(|stored| stored.last);
@@ -380,7 +384,8 @@ impl Session {
             self.send(0, &dump::command(self.settings.server_id, &executed));
             self.phase = Phase::Dump(Dump::new(asked));
         }
-        let history = History::new(server_uuid, executed, doubtful, last);
+        let mut history = History::new(server_uuid, executed, doubtful, last);
+        history.set_purged(&purged);
         self.assembler = Assembler::new(self.epoch, stored, history);
 
         self.read()

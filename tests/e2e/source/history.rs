@@ -100,6 +100,38 @@ fn replication_continues_after_a_reset_before_the_first_transaction() {
 }
 
 #[test]
+fn slow_source_that_was_loaded_from_its_own_dump_rotates_and_restarts() {
+    for version in [V5_7, V8_4] {
+        let scratch = Scratch::new("own-dump");
+        let mut source = Server::start_version(&scratch, "source", version, &[]);
+        let uuid: String = source.row("SELECT @@server_uuid").expect("a UUID");
+        let purged = format!("SET GLOBAL gtid_purged = '{uuid}:1-100'");
+        source.run_translated(&["RESET BINARY LOGS AND GTIDS", &purged]);
+        prepare(&source);
+        let mut cluster = Cluster::prepare(&scratch, 1, false);
+        cluster.bootstrap();
+        cluster.follow(source.port(), "earliest");
+        for row in 1..=3 {
+            cluster.wait_executed(&source.executed());
+            source.run(&["FLUSH BINARY LOGS"]);
+            insert(&source, &[row]);
+        }
+        cluster.wait_executed(&source.executed());
+        let log = cluster.nodes[0].log();
+        assert!(!log.contains("without a link"), "{log}");
+
+        // The next dump starts in a new file.
+        cluster.nodes[0].stop();
+        source.stop();
+        source.resume();
+        insert(&source, &[4]);
+        source.run(&["PURGE BINARY LOGS TO 'binlog.000005'"]);
+        cluster.nodes[0].start();
+        cluster.wait_executed(&source.executed());
+    }
+}
+
+#[test]
 fn slow_replica_gets_an_error_for_gtids_that_were_never_in_the_sources_binlog() {
     // 5.7 cannot add to `gtid_purged`.
     let versions = Versions::new(V8_0, V9_6).source_min(V8_0);

@@ -198,11 +198,16 @@ impl Assembler {
             let lost = GtidSet::of(last.gtid);
             return Err(self.lost("the last stored transaction is in a different file", lost));
         }
-        if goes_on && !self.history.has_unverified_gtids() {
+        let is_verified = goes_on && !self.history.has_unverified_gtids();
+        if is_verified && !self.history.has_unlogged_gtids() {
             return Ok(());
         }
         let names = parse_previous_gtids(&self.head.previous, self.checksum()?)
             .map_err(|error| self.wrong(&format!("PREVIOUS_GTIDS: {error}")))?;
+        self.history.note_header(&names);
+        if is_verified {
+            return Ok(());
+        }
         if self.of_source && !goes_on {
             let lost = self.history.lost(&names);
             if first && !lost.is_empty() {
