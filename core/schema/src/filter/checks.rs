@@ -14,7 +14,7 @@ impl Selection {
         let columns = self
             .columns
             .iter()
-            .filter_map(|rule| Some((&rule.table, Some(rule.column.literal()?))));
+            .map(|rule| (&rule.table, rule.column.literal()));
         let misspelled = tables.chain(columns).filter_map(|(of, column)| {
             let name @ (database, table) = &of.literal()?;
             let is_visible = privileges.permits(database, table)
@@ -259,6 +259,9 @@ mod tests {
             ("!*.crads", "", true),
             ("!D.*", "", true),
             ("", "dd.*.id", true),
+            ("", "d.crads.*", true),
+            ("", "d.crads.i*", true),
+            ("", "d.cards.later*", false),
             ("!*.cards,!d.*", "", false),
             ("!*.card5", "", false),
             ("!*.crads*,!dd*.*,!test.*,!*.secrets", "", false),
@@ -270,11 +273,29 @@ mod tests {
                 .revealing_typo(&history);
             assert_eq!(error.is_some(), is_misspelled, "{tables} {columns}");
         }
-        assert!(
-            Selection::default()
-                .with_masks("d.t.a=x;d.t.b=x", "")
-                .is_err()
-        );
+    }
+
+    #[test]
+    fn masks_without_a_comma_between_them_are_refused() {
+        let is_valid = |masks| Selection::default().with_masks(masks, "k").is_ok();
+        for masks in [
+            "d.t.a=x;d.t.b=x",
+            "d.t.a=x d.t.b=y",
+            "d.t.a=x/d.t.b=",
+            "d.t.a=x|*.*.b",
+            "d.t.a=x\nd.t.b",
+        ] {
+            assert!(!is_valid(masks), "{masks}");
+        }
+        for masks in [
+            "d.t.a=0.0.0.0",
+            "d.t.a=www.example.com",
+            "d.t.a=to a@b.co.uk",
+            "d.t.a=YQ==",
+            "d.t.a=a b...",
+        ] {
+            assert!(is_valid(masks), "{masks}");
+        }
     }
 
     #[test]

@@ -72,7 +72,7 @@ impl Selection {
                 !is_quoted && c == '='
             });
             match constant {
-                Some((_, text)) if text.contains(';') && text.contains('=') => {
+                Some((_, text)) if has_another_mask(text) => {
                     return Err(InvalidPattern(format!(
                         "separate the masks in {item} with commas"
                     )));
@@ -262,6 +262,21 @@ impl Selection {
         });
         Ok(())
     }
+}
+
+/// Whether the text of a constant seems to go on with `DATABASE.TABLE.COLUMN`, which would not be masked.
+fn has_another_mask(text: &str) -> bool {
+    let is_pattern = |word: &str| word.matches('.').count() >= 2 && !word.contains("..");
+    let is_name = |word: &str| {
+        !word.contains(['@', '/']) && word.contains(|c: char| c.is_alphabetic() || c == '*')
+    };
+    let mut later_words = text
+        .trim()
+        .split(|c: char| c.is_whitespace() || ";|&+".contains(c))
+        .skip(1);
+    text.rsplit_once('=')
+        .is_some_and(|(before, _)| is_pattern(before))
+        || later_words.any(|word| is_pattern(word) && is_name(word))
 }
 
 #[cfg(test)]
