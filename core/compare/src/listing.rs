@@ -44,12 +44,10 @@ impl Listing {
 
     /// Returns the wanted tables that either server has.
     pub(crate) fn names(&self, servers: &mut Servers<'_>) -> Result<BTreeSet<Name>, Error> {
+        let query = Query::Tables(self.target.listing_condition()).sql();
         let mut names = BTreeSet::new();
         for side in Side::BOTH {
-            names.extend(
-                self.target
-                    .tables(&servers.rows(side, &Query::Tables.sql())?),
-            );
+            names.extend(self.target.tables(&servers.rows(side, &query)?));
         }
         Ok(names)
     }

@@ -110,7 +110,7 @@ impl Connection {
         }
         let database = self.view.as_ref().unwrap_or(current);
         let lines = match query {
-            Query::Tables => database.keys().map(|name| format!("d,{name}")).collect(),
+            Query::Tables(_) => database.keys().map(|name| format!("d,{name}")).collect(),
             Query::Open((_, name)) if !database.contains_key(&*name) => {
                 return error(NO_SUCH_TABLE);
             }

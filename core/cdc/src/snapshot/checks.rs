@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use kingbus_api::stream_position::Job;
 use kingbus_base::invalid::InvalidValue;
 use kingbus_rows::key::RowKey;
+use kingbus_rows::sql;
 use kingbus_schema::{Name, Selection, fold_case, is_system_database, service_tables};
 
 use super::Rows;
@@ -67,6 +68,29 @@ impl Target {
         !is_system_database(&name.0)
             && self.scope.wants(name)
             && self.tables.wants(&name.0, &name.1)
+    }
+
+    /// Returns SQL that spares the server opening tables which cannot be wanted. It ignores case, so it may
+    /// let more through.
+    pub fn listing_condition(&self) -> String {
+        let mut condition = String::new();
+        for selection in [&self.tables, &self.scope.filter] {
+            for (column, names) in ["TABLE_SCHEMA", "TABLE_NAME"]
+                .iter()
+                .zip(selection.literal_names())
+            {
+                // Servers fold the case of other letters in different ways.
+                if let Some(names) = names.filter(|names| names.iter().all(|name| name.is_ascii()))
+                {
+                    let names = names
+                        .iter()
+                        .map(|name| sql::text(&name.to_ascii_lowercase()));
+                    let list = Vec::from_iter(names).join(", ");
+                    condition += &format!(" AND LOWER({column}) IN ({list})");
+                }
+            }
+        }
+        condition
     }
 
     /// Returns sets of patterns, each with a table to probe. A server hides the tables that an account
@@ -195,4 +219,22 @@ fn filters_of_managed_replicas_do_not_block_a_snapshot() {
                 .is_err()
         );
     }
+}
+
+#[test]
+fn listing_is_limited_to_the_names_without_wildcards() {
+    let condition = |tables: &str| {
+        let options = StreamOptions {
+            filter: tables.parse().expect("patterns"),
+            ..StreamOptions::default()
+        };
+        let target = Target::of(&Job::default(), &options).expect("valid");
+        target.listing_condition()
+    };
+    let shop = format!(" AND LOWER(TABLE_SCHEMA) IN ({})", sql::text("shop"));
+    let orders = format!(" AND LOWER(TABLE_NAME) IN ({})", sql::text("orders"));
+    assert_eq!(condition("Shop.Orders"), shop.clone() + &orders);
+    assert_eq!(condition("shop.orders,shop.b*,!x.y"), shop);
+    assert_eq!(condition("*.orders,café.orders"), orders);
+    assert_eq!(condition("!shop.orders"), "");
 }

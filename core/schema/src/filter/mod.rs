@@ -11,6 +11,7 @@ pub mod shadow;
 mod table_rules;
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use kingbus_base::sql::identifier;
@@ -121,6 +122,18 @@ impl Selection {
         let all = |pattern: &TablePattern| some(pattern) && pattern.table.matches_all();
         (self.included.is_empty() || self.included.iter().any(some))
             && !self.excluded.iter().any(all)
+    }
+
+    /// Returns the names that a selected database has, and those of a table, unless a wildcard allows others.
+    pub fn literal_names(&self) -> [Option<BTreeSet<&str>>; 2] {
+        if self.included.is_empty() {
+            return [None, None];
+        }
+        let patterns = || self.included.iter();
+        [
+            patterns().map(|one| one.database.literal()).collect(),
+            patterns().map(|one| one.table.literal()).collect(),
+        ]
     }
 
     pub fn has_exclusions(&self) -> bool {

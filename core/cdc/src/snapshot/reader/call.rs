@@ -83,10 +83,10 @@ pub enum Query {
     /// Has a row if a MariaDB replica does not log what it applies.
     UnloggedUpdates,
     Grants,
-    /// Database and name of each base table.
-    Tables,
+    /// Database and name of each base table that meets a condition on `TABLE_SCHEMA` and `TABLE_NAME`.
+    Tables(String),
     /// Those with a key. A join would take minutes on MySQL 5.7.
-    KeyedTables,
+    KeyedTables(String),
     /// Tests the `SELECT` privilege.
     Probe(Name),
     Begin,
@@ -117,12 +117,14 @@ impl Query {
                 "SELECT 1 FROM DUAL WHERE NOT (@@log_bin AND @@log_slave_updates)".to_owned()
             }
             Query::Grants => "SHOW GRANTS".to_owned(),
-            Query::Tables => "SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.TABLES \
-                 WHERE TABLE_TYPE IN ('BASE TABLE', 'SYSTEM VERSIONED')"
-                .to_owned(),
-            Query::KeyedTables => "SELECT TABLE_SCHEMA, TABLE_NAME \
-                 FROM information_schema.COLUMNS WHERE COLUMN_KEY = 'PRI'"
-                .to_owned(),
+            Query::Tables(condition) => format!(
+                "SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.TABLES \
+                 WHERE TABLE_TYPE IN ('BASE TABLE', 'SYSTEM VERSIONED'){condition}"
+            ),
+            Query::KeyedTables(condition) => format!(
+                "SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.COLUMNS \
+                 WHERE COLUMN_KEY = 'PRI'{condition}"
+            ),
             Query::Probe(name) => format!("SELECT 1 FROM {} LIMIT 0", sql::table(name)),
             Query::Begin => "BEGIN".to_owned(),
             Query::BeginView => "START TRANSACTION WITH CONSISTENT SNAPSHOT".to_owned(),

@@ -77,8 +77,8 @@ impl Attempt {
                 self.probe();
             }
             Query::Probe(_) => self.pass_probe(),
-            Query::Tables => self.take_tables(&rows),
-            Query::KeyedTables => self.check_tables(&rows)?,
+            Query::Tables(_) => self.take_tables(&rows),
+            Query::KeyedTables(_) => self.check_tables(&rows)?,
             Query::Open(_) if self.select_in_view().is_some() => {}
             Query::Open(name) => {
                 let queries = [Query::Columns, Query::Indexes, Query::Status];
@@ -147,7 +147,7 @@ impl Attempt {
     fn probe(&mut self) {
         let query = match self.results.probes[0].front() {
             Some((_, example)) => Query::Probe(example.clone()),
-            None => Query::Tables,
+            None => Query::Tables(self.request.target.listing_condition()),
         };
         self.insert([Call::Query(query)]);
     }
@@ -177,7 +177,8 @@ impl Attempt {
             tables.retain(|name| Some(name) >= first.as_ref());
         } else {
             self.results.tables.clone_from(&tables);
-            self.insert([Call::Query(Query::KeyedTables)]);
+            let condition = self.request.target.listing_condition();
+            self.insert([Call::Query(Query::KeyedTables(condition))]);
         }
         self.found = Some(Found::Tables(tables));
     }

@@ -162,7 +162,7 @@ impl Connection {
                 rows("")
             }
             Call::Query(Query::Owned) => rows(&format!("{UUID}:{}#1", self.view.expect("a view"))),
-            Call::Query(Query::Tables) => rows(
+            Call::Query(Query::Tables(_)) => rows(
                 &tables
                     .keys()
                     .map(|table| format!("d,{table} "))
