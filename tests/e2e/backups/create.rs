@@ -297,6 +297,13 @@ fn slow_server_that_is_known_to_differ_is_backed_up_only_by_force() {
         .wait_output(&["candidates", "list"], "Differs from the source");
 
     stage.node().succeeds(&["candidates", "remove", &address]);
+    let alias = address.replace("127.0.0.1", "localhost");
+    let add_alias = ["candidates", "add", &alias, "--user", REPL];
+    assert!(stage.node().command(&add_alias, Some(REPL)).1);
+    stage
+        .node()
+        .wait_output(&["candidates", "list"], "Differs from the source");
+    stage.node().succeeds(&["candidates", "remove", &alias]);
     assert!(stage.node().command(&add, Some(REPL)).1);
     stage
         .node()

@@ -37,6 +37,11 @@ impl Planner<'_> {
         let topology = self.topology();
         let mut changes = Vec::new();
         for (server, watch) in topology.servers {
+            if let Some(seen) = watch.current()
+                && self.view.applied.needs_uuid(server, seen.uuid)
+            {
+                changes.push(SafeguardChange::Identified(server.clone(), seen.uuid));
+            }
             let missing = topology.missing_tables(server);
             if missing != safeguards.missing_tables(server) {
                 changes.push(SafeguardChange::MissingTables(

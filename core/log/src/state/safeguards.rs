@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kingbus_binlog::gtid::Gtid;
+use kingbus_binlog::gtid::{Gtid, Uuid};
 use serde::{Deserialize, Serialize};
 
 use super::applied::Applied;
@@ -35,6 +35,8 @@ pub struct Safeguards {
     /// [`DIFFERING_TABLES_MAX`] are named, and [`MORE_TABLES`] stands for the rest. They stay when it
     /// is promoted, until a comparison finds another server equal to it.
     pub differing_tables: BTreeMap<Server, BTreeSet<String>>,
+    /// The UUIDs of those servers, by which one is recognized if it is added again under another address.
+    pub differing_uuids: BTreeMap<Server, Uuid>,
     /// The former sources whose commits have waited for kingbus ever since they were replaced.
     pub held_back: BTreeSet<Server>,
     /// Whether semi-sync has been enabled on this source or an earlier one, with kingbus configured to
@@ -93,6 +95,8 @@ pub enum SafeguardChange {
     AcceptCa(Server, CaKey),
     ChannelCa(Server, Option<ChannelCa>),
     ArchiveGap(Option<String>),
+    /// Records the UUID of a server that differs, or gives it the differences of its former address.
+    Identified(Server, Uuid),
 }
 
 impl Safeguards {
@@ -133,6 +137,20 @@ impl Safeguards {
         }
     }
 
+    fn identify(&mut self, server: &Server, uuid: Uuid, known: &[Server]) {
+        let former = self
+            .differing_uuids
+            .extract_if(.., |other, its| *its == uuid && !known.contains(other));
+        for (address, _) in former {
+            if let Some(tables) = self.differing_tables.remove(&address) {
+                self.differing_tables
+                    .entry(server.clone())
+                    .or_insert(tables);
+            }
+        }
+        self.differing_uuids.insert(server.clone(), uuid);
+    }
+
     fn clear_equal_tables(&mut self, server: &Server, result: &ComparisonResult) {
         let is_all_equal = result.is_complete && result.different.is_empty();
         if let Some(tables) = self.differing_tables.get_mut(server) {
@@ -155,15 +173,42 @@ impl Safeguards {
 }
 
 impl Applied {
+    /// Whether [`SafeguardChange::Identified`] would change anything.
+    pub fn needs_uuid(&self, server: &Server, uuid: Uuid) -> bool {
+        let Safeguards {
+            differing_tables,
+            differing_uuids,
+            ..
+        } = &self.catalog.safeguards;
+        let is_known = |other: &Server| self.catalog.servers().contains(other);
+        let has_moved = differing_uuids
+            .iter()
+            .any(|(other, its)| *its == uuid && !is_known(other));
+        let is_unrecorded =
+            differing_tables.contains_key(server) && differing_uuids.get(server) != Some(&uuid);
+        self.cluster_version >= DIFFERENCES_VERSION
+            && (has_moved || is_unrecorded)
+            && is_known(server)
+    }
+
     /// Makes a change without forgetting how a former candidate differs, because it may be added again.
     pub(super) fn keeping_differences(&mut self, change: impl FnOnce(&mut Catalog)) {
         let mut before = self.catalog.safeguards.differing_tables.clone();
+        let uuids = self.catalog.safeguards.differing_uuids.clone();
         change(&mut self.catalog);
         if self.cluster_version >= DIFFERENCES_VERSION {
             let known = self.catalog.servers();
-            before.retain(|server, _| !known.contains(server));
-            let removed = before.into_iter().take(CANDIDATES_MAX);
-            self.catalog.safeguards.differing_tables.extend(removed);
+            let Safeguards {
+                differing_tables,
+                differing_uuids,
+                ..
+            } = &mut self.catalog.safeguards;
+            let has_moved = |server: &Server| {
+                uuids.contains_key(server) && !differing_uuids.contains_key(server)
+            };
+            before.retain(|server, _| !known.contains(server) && !has_moved(server));
+            differing_tables.extend(before.into_iter().take(CANDIDATES_MAX));
+            differing_uuids.retain(|server, _| differing_tables.contains_key(server));
         }
     }
 }
@@ -258,6 +303,10 @@ impl Catalog {
                     .differing_tables
                     .retain(|server, tables| known.contains(server) && !tables.is_empty());
             }
+            SafeguardChange::Identified(server, uuid) if known.contains(server) => {
+                safeguards.identify(server, *uuid, &known)
+            }
+            SafeguardChange::Identified(..) => {}
             SafeguardChange::Released(server) => {
                 safeguards.held_back.remove(server);
             }

@@ -101,7 +101,7 @@ impl Command {
                 | SafeguardChange::ChannelCa(..) => {
                     tagged(CAS_VERSION, v6::Command::Safeguard { by, number, change })
                 }
-                SafeguardChange::ArchiveGap(_) => {
+                SafeguardChange::ArchiveGap(_) | SafeguardChange::Identified(..) => {
                     seventh(v6::Command::Safeguard { by, number, change })
                 }
             },

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kingbus_base::version::Version;
+use kingbus_binlog::gtid::Uuid;
 use kingbus_protocol::accounts::AccountChange;
 use serde::{Deserialize, Serialize};
 
@@ -46,6 +47,7 @@ enum Field {
     SnapshotTables(BTreeMap<String, String>),
     FormerStreams(FormerStreams),
     SchemaParts(SchemaParts),
+    DifferingUuids(BTreeMap<Server, Uuid>),
 }
 
 /// What a state and its base have in addition to version 2.
@@ -131,7 +133,8 @@ impl Field {
             Field::ArchiveGap(_)
             | Field::SnapshotTables(_)
             | Field::FormerStreams(_)
-            | Field::SchemaParts(_) => Version(7),
+            | Field::SchemaParts(_)
+            | Field::DifferingUuids(_) => Version(7),
         }
     }
 
@@ -145,6 +148,7 @@ impl Field {
             unchecked,
             is_role_unpersisted,
             differing_tables,
+            differing_uuids,
             held_back,
             is_semi_sync_expected,
             server_cas,
@@ -178,6 +182,7 @@ impl Field {
             (!snapshot_tables.is_empty()).then_some(Field::SnapshotTables(snapshot_tables)),
             (!former_streams.is_empty()).then_some(Field::FormerStreams(former_streams)),
             (parts != SchemaParts::default()).then_some(Field::SchemaParts(parts)),
+            (!differing_uuids.is_empty()).then_some(Field::DifferingUuids(differing_uuids)),
         ];
         let fields: Vec<Field> = fields.into_iter().flatten().collect();
         assert!(
@@ -200,6 +205,7 @@ impl Field {
             Field::MissingTables(servers) => safeguards.missing_tables = servers,
             Field::Unchecked(servers) => safeguards.unchecked = servers,
             Field::DifferingTables(servers) => safeguards.differing_tables = servers,
+            Field::DifferingUuids(servers) => safeguards.differing_uuids = servers,
             Field::HeldBack(servers) => safeguards.held_back = servers,
             Field::SemiSyncExpected => safeguards.is_semi_sync_expected = true,
             Field::ServerCas(cas) => safeguards.server_cas = cas,
