@@ -10,7 +10,7 @@ use std::sync::Arc;
 use kingbus_base::types::Tick;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::failover_state::Server;
-use kingbus_mysql::{ObjectName, Observation, Privilege, printable};
+use kingbus_mysql::{ObjectName, Observation, Privilege, Subject, printable};
 use serde::Serialize;
 
 use crate::topology::Topology;
@@ -89,8 +89,12 @@ impl Comparison {
             self.absent.retain(|_, rounds| *rounds == ROUNDS);
             return;
         };
-        let sees_tables = seen.has(Privilege::References);
-        let sees_databases = seen.has(Privilege::Event);
+        // A list that is cut short has all databases, unless it has no table at all.
+        let is_whole = !seen.unchecked.contains_key(&Subject::Tables);
+        let has_databases = is_whole || names.iter().any(|name| name.table.is_some());
+        let sees_tables = is_whole && seen.has(Privilege::References);
+        let sees_databases =
+            has_databases && (seen.has(Privilege::Event) || seen.has(Privilege::References));
         let is_visible = |name: &ObjectName| sees_tables || name.table.is_none() && sees_databases;
         let earlier = std::mem::take(&mut self.absent);
         for (name, created_by) in expected {

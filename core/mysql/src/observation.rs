@@ -76,7 +76,8 @@ pub struct Observation {
     pub open_writes: Option<OpenWrites>,
     /// A lock that another session was found to hold.
     pub lock: Option<Lock>,
-    /// The databases and tables that the account can see, if they were requested and the list is complete.
+    /// The databases and tables that the account can see, if they were requested. If `unchecked` has
+    /// [`Subject::Tables`], only the first ones.
     pub objects: Option<BTreeSet<ObjectName>>,
     /// What could not be read, each with the error.
     pub unchecked: BTreeMap<Subject, String>,

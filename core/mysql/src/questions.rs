@@ -469,11 +469,14 @@ impl Question {
                 (seen.executed, seen.purged) = (executed.parse().ok()?, purged.parse().ok()?);
                 seen.replicated = replicated.concat().parse().ok()?;
             }
-            Question::Tables if rows.len() >= OBJECTS_MAX => {
-                let error = format!("there are {OBJECTS_MAX} or more");
-                seen.unchecked.insert(Subject::Tables, error);
+            Question::Tables => {
+                seen.objects = rows.iter().map(|row| object_name(row)).collect();
+                if rows.len() >= OBJECTS_MAX {
+                    let error =
+                        format!("there are {OBJECTS_MAX} or more, so only databases are compared");
+                    seen.unchecked.insert(Subject::Tables, error);
+                }
             }
-            Question::Tables => seen.objects = rows.iter().map(|row| object_name(row)).collect(),
             Question::Grants => {
                 seen.privileges = firsts()
                     .flat_map(|row| parse_grant(row))
@@ -508,7 +511,7 @@ impl Question {
     }
 }
 
-/// Lists the users' databases and tables. Reading only names opens no table. A name that starts with `#` is
+/// Lists the users' databases, and then their tables. Reading only names opens no table. A name that starts with `#` is
 /// a stray directory or belongs to a running `ALTER TABLE`.
 pub(crate) fn objects_query() -> String {
     format!(

@@ -18,7 +18,7 @@ use kingbus_log::state::applied::Applied;
 use kingbus_log::state::catalog::{Identity, SemiSync, SourceDefinition, Start};
 use kingbus_log::state::failover_state::{Candidate, Server};
 use kingbus_log::state::intents::{Demoted, Intents};
-use kingbus_mysql::{Channel, ObjectName, Observation, VisitResult};
+use kingbus_mysql::{Channel, ObjectName, Observation, Subject, VisitResult};
 
 use crate::reconciler::Reconciler;
 use crate::servers::Running;
@@ -216,6 +216,39 @@ fn compare(set: &mut Fixture, privilege: &str, rounds: &[bool]) {
             seen.privileges = [privilege.to_owned()].into();
             seen.objects = Some(has_table.then(|| table.clone()).into_iter().collect());
         });
+    }
+}
+
+#[test]
+fn list_that_is_cut_short_shows_only_missing_databases() {
+    let name = |database: &str, table: Option<&str>| ObjectName {
+        database: database.to_owned(),
+        table: table.map(str::to_owned),
+    };
+    let source = [name("a", None), name("b", None), name("a", Some("t"))];
+    let cut = [name("a", None), name("a", Some("u"))];
+    for (is_cut, expected) in [(true, &["b"][..]), (false, &["a.t", "b"])] {
+        let mut set = Fixture::new();
+        let too_many = (Subject::Tables, "too many".to_owned());
+        for _ in 0..4 {
+            let stored = set.node.applied.executed.clone();
+            set.see(1, |seen| {
+                promote(seen);
+                seen.executed = stored;
+                seen.objects = Some(source.clone().into());
+                seen.unchecked = [too_many.clone()].into();
+            });
+            set.see(2, |seen| {
+                seen.privileges = ["REFERENCES".to_owned()].into();
+                seen.objects = Some(cut.clone().into());
+                seen.unchecked = is_cut.then(|| too_many.clone()).into_iter().collect();
+            });
+        }
+        let view = set.node.view();
+        assert_eq!(
+            set.reconciler.topology(&view).missing_tables(&db(2)),
+            expected
+        );
     }
 }
 
