@@ -44,7 +44,7 @@ pub enum Cleanup {
 }
 
 impl Cleanup {
-    /// Whether these deletions may be made only after a current listing of the backups.
+    /// Whether these deletions may be made only after a full listing, which shows what the backups can still restore.
     pub fn depends_on_backups(self, names: &[ObjectName]) -> bool {
         names
             .iter()

@@ -24,6 +24,8 @@ pub enum Interest {
     All,
     /// The backups, drills and settings, and the oldest and the newest binlog.
     Recent,
+    /// The same, and all binlog from this file on.
+    Since(String),
     /// The files that these objects belong to.
     Files(Vec<ObjectName>),
 }
@@ -69,19 +71,23 @@ impl ListingSchedule {
             return Extent::all();
         }
         let files = contents.closed().files();
-        match (interest, files.first().zip(files.last())) {
+        let (first, from) = match (interest, files.first().zip(files.last())) {
             (Interest::Files(names), _) if names.len() * LOOKUP_OBJECTS <= contents.objects() => {
-                Extent::Files(names)
+                return Extent::Files(names);
             }
-            (Interest::Recent, Some((first, last))) => {
-                let pairs = last.name.chars().zip(log.current_file.chars());
-                let newest = pairs.map_while(|(one, other)| (one == other).then_some(one));
-                let mut prefixes = vec![newest.collect(), format!("{}.", first.name)];
-                prefixes.extend(OTHER_PREFIXES.map(str::to_owned));
-                Extent::Prefixes(prefixes)
-            }
-            (Interest::All | Interest::Recent | Interest::Files(_), _) => Extent::all(),
+            (Interest::Recent, Some((first, last))) => (first, last.name.clone()),
+            (Interest::Since(name), Some((first, _))) => (first, name),
+            (Interest::All | Interest::Files(_), _) | (_, None) => return Extent::all(),
+        };
+        // With one more digit, the numbers in between do not share the prefix.
+        if from.len() != log.current_file.len() {
+            return Extent::all();
         }
+        let pairs = from.chars().zip(log.current_file.chars());
+        let newest = pairs.map_while(|(one, other)| (one == other).then_some(one));
+        let mut prefixes = vec![newest.collect(), format!("{}.", first.name)];
+        prefixes.extend(OTHER_PREFIXES.map(str::to_owned));
+        Extent::Prefixes(prefixes)
     }
 
     /// Whether the result of a partial listing has to be confirmed by a full one.
@@ -144,6 +150,9 @@ mod tests {
             extent(Interest::Recent, &log, 0),
             Extent::Prefixes(prefixes.into())
         );
+        let since = |name: &str| extent(Interest::Since(name.to_owned()), &log, 0);
+        assert!(matches!(since("b.1180"), Extent::Prefixes(all) if all[0] == "b.1"));
+        assert_eq!(since("b.123"), Extent::all());
         assert_eq!(extent(Interest::Files(names(25)), &log, 0), Extent::all());
         assert_eq!(extent(Interest::Recent, &log, 20_000), Extent::all());
         log.term += 1;

@@ -122,7 +122,10 @@ pub struct ArchiveStatus {
     pub has_endpoint: bool,
     /// Number of archived closed files. None: the archive has not been listed yet.
     pub files: Option<usize>,
-    /// Their total uncompressed size.
+    /// How long ago this node listed all objects. An old one may have been deleted since.
+    #[serde(default)]
+    pub full_listing_age_seconds: Option<u64>,
+    /// The total uncompressed size of the closed files.
     pub bytes: u64,
     /// The oldest archived file.
     pub first_file: Option<String>,
@@ -180,7 +183,8 @@ pub struct RecoverableRange {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct WantedFiles {
-    /// Return only this many of the newest files. The node then need not list all of a large archive.
+    /// Return only this many of the newest files. The node then need not list all of a large archive,
+    /// except for 0, which only makes it do that.
     pub newest: Option<usize>,
 }
 
@@ -202,6 +206,9 @@ pub struct ArchivedFile {
     pub gtids: GtidSet,
     /// GTIDs after this file that are missing from both the archive and the nodes.
     pub gap: GtidSet,
+    /// Whether one of its objects is missing or corrupt.
+    #[serde(default)]
+    pub corrupt: bool,
 }
 
 /// A client that reads binlog from one of the nodes.

@@ -23,6 +23,7 @@ mod repair_copies;
 mod retries;
 mod settings;
 mod upload;
+mod view;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -30,8 +31,7 @@ use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::search::{FoundTransaction, SearchKey};
 use kingbus_api::status::Status;
 use kingbus_archive::{
-    Backlog, Backup, Contents, Extent, Interest, Inventory, ListingSchedule, LogState, Lookup,
-    Recovery, RetainedStart,
+    Backlog, Backup, Extent, Interest, ListingSchedule, LogState, Lookup, Recovery, RetainedStart,
 };
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_binlog::scn::Scn;
@@ -54,6 +54,7 @@ pub use self::manifests::Manifests;
 use self::read_failures::ReadFailures;
 pub use self::repair_copies::serve_repair_copies;
 pub use self::upload::Upload;
+pub use self::view::Listing;
 
 /// This node's view of the archive. The default value has no archive configured.
 #[derive(Default)]
@@ -73,28 +74,6 @@ struct Opened {
     manifests: Manifests,
     schedule: ListingSchedule,
     since: Instant,
-}
-
-/// The result of listing the archive.
-#[derive(Clone)]
-pub struct Listing {
-    pub bucket: Bucket,
-    pub contents: Arc<Contents>,
-    /// The closed files among the contents.
-    pub inventory: Arc<Inventory>,
-    /// The oldest file on the nodes at the time of the listing.
-    pub first_file: Option<String>,
-    /// Whether the whole storage was listed. Otherwise the rest is as earlier listings have shown it.
-    pub is_full: bool,
-    /// Increases with each listing.
-    pub number: u64,
-}
-
-impl Listing {
-    /// Whether nothing has been purged since the listing.
-    pub fn is_current(&self, status: &Status) -> bool {
-        self.first_file == status.first_file
-    }
 }
 
 impl Archive {
@@ -188,6 +167,8 @@ impl Archive {
             contents: Arc::new(contents),
             first_file: status.first_file.clone(),
             is_full,
+            full_at: (self.seen().filter(|_| !is_full))
+                .map_or_else(Instant::now, |seen| seen.full_at),
             number: locked(&self.seen)
                 .as_ref()
                 .map_or(0, |last| last.number + 1),
@@ -208,25 +189,34 @@ impl Archive {
                 take one with `kingbus backups create --method clone`.";
             Refusal::new(ErrorCode::NotFound, text)
         };
-        let Listing {
-            bucket, contents, ..
-        } = self
+        let log = LogState::from(status);
+        let mut listing = self
             .refresh(status, Interest::Recent)
             .await?
             .ok_or_else(missing)?;
-        let log = LogState::from(status);
-        let found = match is_wanted {
-            None => Recovery::new(&contents, Some(&log)).newest_good_clone(),
-            Some(is_wanted) => {
-                let mut all = contents
-                    .backups()
-                    .finished()
-                    .iter()
-                    .map(|listed| &listed.backup);
-                all.find(|backup| backup.recorded_clone.is_some() && is_wanted(&backup.name))
-            }
-        };
-        Ok((bucket, found.ok_or_else(missing)?.clone()))
+        if let Some(is_wanted) = is_wanted {
+            let mut all = listing
+                .contents
+                .backups()
+                .finished()
+                .iter()
+                .map(|listed| &listed.backup);
+            let found =
+                all.find(|backup| backup.recorded_clone.is_some() && is_wanted(&backup.name));
+            return Ok((listing.bucket, found.ok_or_else(missing)?.clone()));
+        }
+        // The recipient is erased, so the binlog after the backup must be there now. A loss leads to a full listing.
+        let recovery = Recovery::new(&listing.contents, Some(&log));
+        let newest = recovery.newest_good_clone().ok_or_else(missing)?;
+        if let Some(file) = recovery
+            .first_needed_file(newest)
+            .filter(|_| !listing.is_full)
+        {
+            let interest = Interest::Since(file.to_owned());
+            listing = self.refresh(status, interest).await?.ok_or_else(missing)?;
+        }
+        let found = Recovery::new(&listing.contents, Some(&log)).newest_good_clone();
+        Ok((listing.bucket, found.ok_or_else(missing)?.clone()))
     }
 
     /// Wakes this subscriber after each listing.

@@ -69,10 +69,10 @@ impl Manifests {
                 break;
             }
         }
-        if let Extent::Files(_) = extent {
-            self.look_up(bucket, self.cache.unknown().into_iter().collect())
-                .await?;
-        }
+        // A lookup by name finds only known objects. Reading a directory can miss one that is added
+        // meanwhile, and yet show its manifest.
+        self.look_up(bucket, self.cache.unknown().into_iter().collect())
+            .await?;
         let is_full = *extent == Extent::all();
         let corrupt = bucket.failures.among(self.cache.objects(), is_full);
         Ok(self.cache.contents(corrupt))

@@ -6,6 +6,7 @@ mod create;
 mod drill;
 mod exactness;
 mod export;
+mod large_archive;
 mod outage;
 mod physical;
 mod restore;

@@ -106,6 +106,13 @@ impl<'a> Recovery<'a> {
         found.map(|listed| &listed.backup)
     }
 
+    /// Returns the archived file in which the roll-forward of a backup starts.
+    pub fn first_needed_file(&self, backup: &Backup) -> Option<&'a str> {
+        let files = self.contents.closed().files();
+        let held = files.partition_point(|file| backup.gtids.contains_set(&file.before.to_set()));
+        files.get(held.saturating_sub(1)).map(|file| &*file.name)
+    }
+
     pub fn window(&self) -> Option<Window> {
         let from_s = self.usable().map(|listed| listed.backup.taken_s).min()?;
         let Some(range) = self.contents.recoverable() else {

@@ -39,6 +39,15 @@ pub(super) fn check_cluster(
         retention(report, status, stream);
     }
 
+    if let Some(error) = &settings.config_error {
+        let fix = "Correct it, and reload it with SIGHUP. Until then, none of its changes take effect, and the \
+            node cannot be restarted.";
+        report.warn(
+            "configuration",
+            format!("The configuration is invalid: {error}"),
+            fix,
+        );
+    }
     if !settings.has_archive {
         let text = "No archive is configured, so purged binlog cannot be used for recovery.";
         let fix = "Add an [archive] section to the configuration of every node.";

@@ -64,6 +64,8 @@ pub struct NodeSettings {
     pub has_archive: bool,
     /// Why this node could not archive if it were the leader.
     pub archive_error: Option<String>,
+    /// Why the configuration file could not be reloaded now.
+    pub config_error: Option<String>,
     /// Describes each certificate that is invalid or expires soon.
     pub certificate_warnings: Vec<String>,
 }

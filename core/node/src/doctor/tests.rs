@@ -160,7 +160,7 @@ fn production_setup_passes() {
 #[test]
 fn each_deviation_fails_its_own_check() {
     type Deviation = fn(&mut Setup);
-    let cases: [(&str, Deviation); 35] = [
+    let cases: [(&str, Deviation); 36] = [
         ("alerts failed", |it| it.raise(Kind::NoLeader)),
         ("alerts warning", |it| it.raise(Kind::NoLease)),
         ("lockout warning", |it| it.source.privileges.clear()),
@@ -207,6 +207,9 @@ fn each_deviation_fails_its_own_check() {
         }),
         ("replica-tls warning", |it| {
             it.settings.replicas_allow_plaintext = true
+        }),
+        ("configuration warning", |it| {
+            it.settings.config_error = Some(String::new())
         }),
         ("certificates warning", |it| {
             it.settings.certificate_warnings.push(String::new())

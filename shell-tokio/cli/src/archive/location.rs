@@ -72,8 +72,8 @@ pub(crate) fn list_backups(bucket: &Bucket) -> Result<Backups> {
     Ok(list_newest(bucket)?.backups().clone())
 }
 
-/// Makes the node list the storage again, and returns what it has found.
+/// Makes the node list the whole storage again, and returns what it has found.
 pub(crate) fn refreshed_status(client: &Client) -> Result<ArchiveStatus> {
-    client.call(&endpoints::ARCHIVED_FILES.query(&WantedFiles { newest: Some(0) }))?;
+    client.scan(&endpoints::ARCHIVED_FILES.query(&WantedFiles { newest: Some(0) }))?;
     Ok(client.get(&endpoints::ARCHIVE)?)
 }

@@ -20,6 +20,7 @@ pub(crate) struct RemoteFile {
     pub(crate) gtids: GtidSet,
     /// GTIDs missing after this file.
     pub(crate) gap: GtidSet,
+    pub(crate) is_corrupt: bool,
     /// The checksum from the manifest, or `None` for the node's own copy.
     pub(crate) sha256: Option<String>,
 }
@@ -43,6 +44,7 @@ impl RemoteFile {
                     before,
                     gtids,
                     gap: GtidSet::new(),
+                    is_corrupt: false,
                     sha256: None,
                 }
             },
@@ -61,6 +63,7 @@ impl RemoteFile {
                  before,
                  gtids,
                  gap,
+                 corrupt,
                  ..
              }| {
                 RemoteFile {
@@ -69,6 +72,7 @@ impl RemoteFile {
                     before,
                     gtids,
                     gap,
+                    is_corrupt: corrupt,
                     sha256: Some(sha256),
                 }
             },

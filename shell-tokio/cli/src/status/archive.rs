@@ -2,6 +2,9 @@
 
 use kingbus_admin_api::binlog::ArchiveStatus;
 
+/// Only a large archive goes this long without a full listing.
+const LISTING_AGE_S_MIN: u64 = 600;
+
 /// Returns `None` if the node has no archive.
 pub(super) fn describe(status: &ArchiveStatus) -> Option<String> {
     let range = status.recoverable.as_ref();
@@ -17,5 +20,11 @@ pub(super) fn describe(status: &ArchiveStatus) -> Option<String> {
         Some(count @ 2..) => format!(", lag {count} transactions ({} s)", status.lag_seconds),
         Some(0) | None => String::new(),
     };
-    Some(format!("{}, {state}{lag}", status.url.as_ref()?))
+    let checked = match status.full_listing_age_seconds {
+        Some(age_s @ LISTING_AGE_S_MIN..) => {
+            format!(", all files last checked {} min ago", age_s / 60)
+        }
+        Some(_) | None => String::new(),
+    };
+    Some(format!("{}, {state}{lag}{checked}", status.url.as_ref()?))
 }

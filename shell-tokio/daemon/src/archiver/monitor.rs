@@ -3,11 +3,8 @@
 
 use std::time::Duration;
 
-use kingbus_api::alert::Kind;
 use kingbus_api::states::DiskState;
-use kingbus_archive::{
-    Backlog, BacklogMonitor, BackupPolicy, Contents, Interest, LogState, Notice, Recovery,
-};
+use kingbus_archive::{Backlog, BacklogMonitor, Contents, Interest, LogState, Notice, Recovery};
 use kingbus_archive_storage::Listing;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_platform::metrics::counters::ArchiveGauges;
@@ -126,13 +123,13 @@ pub(super) async fn report(shared: &Shared) {
         }
         let found = seen
             .as_ref()
-            .and_then(|seen| describe_corruption(seen, &log));
+            .and_then(|seen| seen.describe_corruption(&log));
         if found != corruption {
             found.iter().for_each(|text| warn!("{text}"));
             corruption.clone_from(&found);
             shared.node.report_archive_corruption(found).await;
         }
-        let alerts = seen.as_ref().map(|seen| backup_alerts(seen, &log));
+        let alerts = seen.as_ref().map(|seen| seen.backup_alerts(&log));
         let alerts = alerts.unwrap_or_default();
         if alerts != reported {
             reported.clone_from(&alerts);
@@ -177,30 +174,6 @@ fn gauges_of(seen: Option<&Listing>, log: &LogState) -> ArchiveGauges {
         last_drill_s: recovery.last_equal_drill_s().unwrap_or(0),
         ..ArchiveGauges::default()
     }
-}
-
-fn backup_alerts(seen: &Listing, log: &LogState) -> Vec<(Kind, String)> {
-    let settings = seen.bucket.settings();
-    let policy = BackupPolicy {
-        keep_s: settings.keep_s,
-        backup_interval_s: settings.backup_interval_s,
-        drill_interval_s: settings.drill_interval_s,
-    };
-    Recovery::new(&seen.contents, Some(log)).alerts(policy, os::unix_time())
-}
-
-fn describe_corruption(seen: &Listing, log: &LogState) -> Option<String> {
-    let settings = seen.bucket.settings();
-    let all = (seen.contents).corruption_to_report(log, settings.keep_s, os::unix_time());
-    let more = match all.len() {
-        0 => return seen.contents.all().forks().next().map(ToString::to_string),
-        1 => String::new(),
-        count => format!(" ({count} files are affected)"),
-    };
-    Some(format!(
-        "In the archive {}, {}{more}.",
-        settings.url, all[0]
-    ))
 }
 
 fn describe(backlog: &Backlog, why: &str) -> String {

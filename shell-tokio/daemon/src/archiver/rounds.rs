@@ -6,8 +6,8 @@ use std::time::Duration;
 use kingbus_api::search::SearchKey;
 use kingbus_api::status::Status;
 use kingbus_archive::{
-    Archiver, Cleanup, Conflict, FORMAT, Interest, LastScn, LogState, Manifest, ObjectName,
-    OpenStep, OtherWriter, Round, Step, Transfer, check_chain, check_owner,
+    Archiver, Cleanup, Conflict, FORMAT, LastScn, LogState, Manifest, ObjectName, OpenStep,
+    OtherWriter, Round, Step, Transfer, check_chain, check_owner,
 };
 use kingbus_archive_storage::{Bucket, Listing, ObjectFault};
 use kingbus_base::version::Version;
@@ -310,11 +310,7 @@ impl Rounds {
     ) -> Result<(), ArchiverError> {
         let mut names = self.deletions(cleanup, round, listing).await?;
         if !listing.is_full && cleanup.depends_on_backups(&names) {
-            let current = self
-                .shared
-                .archive()
-                .refresh(status, Interest::Recent)
-                .await?;
+            let current = self.shared.archive().list(status).await?;
             let Some(current) =
                 current.filter(|one| one.bucket.settings() == listing.bucket.settings())
             else {

@@ -74,6 +74,7 @@ pub(crate) async fn archive(port: Port) -> Result<Json<ArchiveStatus>, Response>
         // Binlog purged since the listing may also have been archived since then.
         let oldest = Some(&log.start).filter(|_| seen.is_current(&status));
         answer.files = Some(files.len());
+        answer.full_listing_age_seconds = Some(seen.full_at.elapsed().as_secs());
         answer.bytes = seen.inventory.bytes();
         answer.first_file = files.first().map(|file| file.name.clone());
         answer.last_file = files.last().map(|file| file.name.clone());
@@ -94,12 +95,15 @@ pub(crate) async fn archived(
     stay.remove_deadline();
     let Query(WantedFiles { newest }) = query.map_err(Failure::from)?;
     let status = port.status().await?;
-    let interest = newest.map_or(Interest::All, |_| Interest::Recent);
+    let interest = match newest {
+        None | Some(0) => Interest::All,
+        Some(_) => Interest::Recent,
+    };
     let seen = port.dumps.archive().refresh(&status, interest).await;
-    let inventory = seen
-        .map_err(unavailable)?
-        .map(|seen| seen.inventory)
-        .unwrap_or_default();
+    let Some(seen) = seen.map_err(unavailable)? else {
+        return Ok(Json(Vec::new()));
+    };
+    let inventory = &seen.inventory;
     let files = inventory.files();
     let files = &files[newest.map_or(0, |newest| files.len().saturating_sub(newest))..];
     let gaps = inventory.gaps(Some(&RetainedStart::from(&*status)));
@@ -112,6 +116,7 @@ pub(crate) async fn archived(
         before: file.before.to_set(),
         gtids: file.gtids.clone(),
         gap: gaps.remove(&file.name).unwrap_or_default(),
+        corrupt: seen.contents.is_corrupt(&file.name),
     });
     Ok(Json(all.collect()))
 }

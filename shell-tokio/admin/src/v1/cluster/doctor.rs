@@ -7,8 +7,11 @@ use axum::{Extension, Json};
 use futures_util::future::join_all;
 use kingbus_admin_api::headers::is_loopback;
 use kingbus_admin_api::source::leaders_source;
+use kingbus_api::alert::{Alert, Kind};
 use kingbus_api::doctor::Diagnosis;
-use kingbus_archive::Interest;
+use kingbus_api::status::Status;
+use kingbus_archive::LogState;
+use kingbus_archive_storage::ArchiveError;
 use kingbus_ingest::{Identity, check, inspect, reseal};
 use kingbus_log::state::catalog::{Catalog, SourceDefinition};
 use kingbus_mysql::Observation;
@@ -21,13 +24,16 @@ use kingbus_sql_client::logins::Logins;
 use tokio::time::timeout;
 
 use crate::Port;
+use crate::server::connections::ConnectionSlot;
 use crate::server::dispatch::Named;
 use crate::v1::cdc::sink_details;
 
 pub(crate) async fn doctor(
     port: Port,
+    Extension(stay): Extension<ConnectionSlot>,
     named: Option<Extension<Named>>,
 ) -> Result<Json<Vec<Diagnosis>>, Response> {
+    stay.remove_deadline();
     let (catalog, config) = (port.catalog().await?, port.config.borrow().clone());
     let identity = identity(&port);
     let source = async {
@@ -81,20 +87,15 @@ pub(crate) async fn doctor(
         };
         sinks.push((name.clone(), warnings));
     }
-    let archive_error = port
-        .dumps
-        .archive()
-        .refresh(&status, Interest::Recent)
-        .await
-        .err();
+    let archive_error = check_archive(&port, &mut status).await.err();
     Ok(Json(diagnose(&Evidence {
         status: &status,
         replication: leaders_source(&status),
-        settings: node_settings(
-            &config,
-            &catalog,
-            archive_error.map(|error| error.to_string()),
-        ),
+        settings: NodeSettings {
+            archive_error: archive_error.map(|error| error.to_string()),
+            config_error: config_error(&config).await,
+            ..node_settings(&config, &catalog)
+        },
         source,
         candidates,
         files: file_names(&port).await,
@@ -107,6 +108,45 @@ pub(crate) async fn doctor(
             .then(|| reseal::is_pending(&catalog, &port.keys)),
         skips_streams: port.is_about_all(&named),
     })))
+}
+
+/// Lists the whole archive, and adds the alerts for losses that the nodes have not noticed yet.
+async fn check_archive(port: &Port, status: &mut Status) -> Result<(), ArchiveError> {
+    let Some(listing) = port.dumps.archive().list(status).await? else {
+        return Ok(());
+    };
+    // The listing is as current as a leader's.
+    let log = LogState {
+        is_leader: true,
+        ..LogState::from(&*status)
+    };
+    let mut alerts = listing.backup_alerts(&log);
+    alerts.retain(|(kind, _)| *kind == Kind::RecoveryGap);
+    alerts.extend(
+        listing
+            .describe_corruption(&log)
+            .map(|text| (Kind::ArchiveCorrupt, text)),
+    );
+    for (kind, text) in alerts {
+        if status.alerts.iter().all(|alert| alert.name != kind.name()) {
+            status.alerts.push(
+                Alert {
+                    kind,
+                    node: 0,
+                    for_ms: 0,
+                    text,
+                }
+                .into(),
+            );
+        }
+    }
+    Ok(())
+}
+
+async fn config_error(config: &Config) -> Option<String> {
+    let file = config.file.clone();
+    let load = move || Config::load(&file).err().map(|error| error.to_string());
+    os::blocking(load).await?
 }
 
 async fn file_names(port: &Port) -> Option<Vec<String>> {
@@ -150,11 +190,7 @@ fn identity(port: &Port) -> Identity {
     }
 }
 
-fn node_settings(
-    config: &Config,
-    catalog: &Catalog,
-    archive_error: Option<String>,
-) -> NodeSettings {
+fn node_settings(config: &Config, catalog: &Catalog) -> NodeSettings {
     let (admin, replicas) = (&config.admin, &config.replicas);
     let candidates = catalog
         .failover_state
@@ -179,7 +215,8 @@ fn node_settings(
             && !is_loopback(&replicas.listen),
         is_data_in_memory: os::is_in_memory(&config.data),
         has_archive: config.archive.is_some(),
-        archive_error,
+        archive_error: None,
+        config_error: None,
         certificate_warnings: certificates
             .filter_map(|validity| validity.warning(os::unix_time()))
             .collect(),

@@ -49,7 +49,9 @@ pub(super) fn files_after(client: &Client, executed: &GtidSet) -> Result<Vec<Rem
 pub(super) fn target(client: &Client, point: &RestorePoint, executed: &GtidSet) -> Result<Target> {
     let files = files_after(client, executed)?;
     let mut available = GtidSet::new();
-    files.iter().for_each(|file| available.union(&file.gtids));
+    for file in files.iter().filter(|file| !file.is_corrupt) {
+        available.union(&file.gtids);
+    }
     let needed = point.executed.intersection(&available).minus(executed);
     let last_file = files.iter().rfind(|file| file.gtids.intersects(&needed));
     let mut server_ids: Vec<u32> = point.last.iter().map(|last| last.server_id).collect();
