@@ -44,7 +44,7 @@ pub enum Cleanup {
 }
 
 impl Cleanup {
-    /// Whether these deletions may be made only after a full listing, which shows what the backups can still restore.
+    /// Whether these deletions may be made only after a full listing, which shows the usable backups.
     pub fn depends_on_backups(self, names: &[ObjectName]) -> bool {
         names
             .iter()
@@ -75,7 +75,7 @@ impl Archiver {
         let round = Round {
             includes_open_file: is_due
                 && listing.is_none_or(|contents| !log.unarchived(contents).is_empty()),
-            listed: listing.map(|one| (one.closed().files().len(), one.corruption().count())),
+            listed: listing.map(|one| (one.closed().file_count(), one.corruption().count())),
             started_ms: now_ms,
             log,
         };

@@ -123,7 +123,9 @@ impl Contents {
             | ObjectKind::Piece(_)
             | ObjectKind::Checked
             | ObjectKind::Corrupt(_)
-            | ObjectKind::Settings(_) => false,
+            | ObjectKind::Settings(_)
+            | ObjectKind::Summary(_)
+            | ObjectKind::Manifests(_) => false,
         }
     }
 
@@ -312,7 +314,12 @@ impl Contents {
 
     /// Returns the number of objects.
     pub(super) fn objects(&self) -> usize {
-        self.objects.size()
+        self.objects.size() + self.closed.summarized_objects()
+    }
+
+    /// Returns the objects, without those that a summary stands for.
+    pub(super) fn listed(&self) -> &Objects {
+        &self.objects
     }
 
     pub(super) fn is_cold(&self, file: &str) -> bool {
@@ -445,7 +452,7 @@ impl Contents {
     fn find_lost_manifests(&mut self) {
         let mut lost = Vec::new();
         for (file, next) in self.all.breaks() {
-            let (first, last) = (number(&file.name), number(&next.name));
+            let (first, last) = (number(&file.name), number(next.first_name()));
             if first.map(|first| first + 1) == last || file.missing_before(next).is_empty() {
                 continue;
             }
@@ -492,7 +499,7 @@ impl Contents {
         gtids.union(&last.gtids);
         let earliest = files.iter().find_map(|file| file.first_commit_us);
         Some(Recoverable {
-            first_file: first.name.clone(),
+            first_file: first.first_name().to_owned(),
             last_file: last.name.clone(),
             before: first.before.to_set(),
             gtids,

@@ -12,6 +12,7 @@ use kingbus_log::state::index::{BinlogFile, ListedFile};
 
 use super::{
     Contents, LogState, Manifest, ManifestRead, Object, ObjectName, Objects, Part, RetainedStart,
+    SummaryPolicy,
 };
 
 pub(crate) fn gtids(first: u64, last: u64) -> GtidSet {
@@ -133,6 +134,22 @@ impl Storage {
         }
         let name = file.object().to_string();
         self.put(&name, Some(ManifestRead::Valid(Arc::new(file))));
+    }
+
+    /// Does what the leader does after a full listing.
+    pub(crate) fn summarize(&mut self, contents: &Contents, policy: &SummaryPolicy) {
+        let changes = contents.summary_changes(policy);
+        for (summary, _) in changes.new {
+            let name = summary.object().to_string();
+            self.put(
+                &(name.trim_end_matches("summary").to_owned() + "manifests"),
+                None,
+            );
+            self.add(summary);
+        }
+        for name in changes.outdated {
+            self.remove(&name.to_string());
+        }
     }
 
     pub(crate) fn put(&mut self, name: &str, read: Option<ManifestRead>) {

@@ -13,7 +13,7 @@ use kingbus_source::number;
 
 use super::Manifest;
 
-/// The manifests, in the order of the log.
+/// The manifests, in the order of the log. Some may be [summaries](super::Summary).
 #[derive(Clone, Debug, Default)]
 pub struct Inventory {
     files: Vec<Arc<Manifest>>,
@@ -26,6 +26,9 @@ pub struct Inventory {
     /// The index of each cluster's last file.
     last_of_cluster: BTreeMap<Uuid, usize>,
     bytes: u64,
+    file_count: usize,
+    summarized_objects: usize,
+    last_summary: Option<usize>,
 }
 
 /// The start of a second history, which older versions did not always refuse.
@@ -116,7 +119,7 @@ impl Inventory {
             let is_fork = !file.before.contains_set(&self.transactions);
             if is_fork {
                 let abandoned = std::mem::take(&mut self.transactions).minus(&file.before.to_set());
-                let file = file.name.clone();
+                let file = file.first_name().to_owned();
                 self.forks.push((at, Fork { file, abandoned }));
             }
             let continues =
@@ -128,6 +131,11 @@ impl Inventory {
             self.transactions.union(&file.gtids);
             self.last_of_cluster.insert(file.cluster, at);
             self.bytes = self.bytes.saturating_add(file.bytes);
+            self.file_count += file.summary.as_ref().map_or(1, |one| one.files.len());
+            if let Some(summary) = &file.summary {
+                self.summarized_objects += summary.objects;
+                self.last_summary = Some(at);
+            }
             self.files.push(file);
         }
     }
@@ -136,14 +144,41 @@ impl Inventory {
         &self.files
     }
 
+    /// Returns an inventory that has these files in place of their summary.
+    pub fn expanded(&self, summary: &Manifest, mut files: Vec<Arc<Manifest>>) -> Inventory {
+        let others = self.files.iter().filter(|one| one.name != summary.name);
+        files.extend(others.cloned());
+        Inventory::new(files)
+    }
+
+    /// Returns the number of files, including those in summaries.
+    pub fn file_count(&self) -> usize {
+        self.file_count
+    }
+
+    pub(super) fn summarized_objects(&self) -> usize {
+        self.summarized_objects
+    }
+
+    pub(super) fn last_summary(&self) -> Option<&Arc<Manifest>> {
+        Some(&self.files[self.last_summary?])
+    }
+
     /// Returns the size of all files.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// Looks up a file by name.
+    /// Looks up a file by name, unless it is in a summary.
     pub fn get(&self, name: &str) -> Option<&Arc<Manifest>> {
-        Some(&self.files[self.position(name)?])
+        self.find(name).filter(|file| !file.is_summary())
+    }
+
+    /// Returns the manifest of a file, or the summary that has it.
+    pub fn find(&self, name: &str) -> Option<&Arc<Manifest>> {
+        let order = (number(name), name);
+        let at = self.files.partition_point(|file| file.order() < order);
+        self.files.get(at).filter(|file| file.has_file(name))
     }
 
     pub(super) fn position(&self, name: &str) -> Option<usize> {
@@ -229,7 +264,7 @@ impl Inventory {
             wide.purged
                 .subtract(&of_run.intersection(&last.before.to_set()));
             wide.purged.subtract(&last.gtids);
-            (wide.scn, wide.file) = (first.scn_of(1), Some(first.name.clone()));
+            (wide.scn, wide.file) = (first.scn_of(1), Some(first.first_name().to_owned()));
         }
         wide
     }
@@ -277,16 +312,16 @@ impl Inventory {
 
     /// Returns the oldest files that were archived more than `keep_s` ago by two clocks: this
     /// node's, and the storage's as of the last upload. Files that the nodes still have are kept,
-    /// since they would be archived again.
+    /// since they would be archived again. So are summaries.
     pub fn expired(&self, oldest: &RetainedStart, now_s: u64, keep_s: u64) -> &[Arc<Manifest>] {
         let now_s = self
             .files
             .last()
             .map_or(0, |last| last.archived_s.min(now_s));
         let files = self.before(oldest);
-        let old = files
-            .iter()
-            .take_while(|file| file.archived_s.saturating_add(keep_s) < now_s);
+        let old = files.iter().take_while(|file| {
+            !file.is_summary() && file.archived_s.saturating_add(keep_s) < now_s
+        });
         &files[..old.count()]
     }
 }

@@ -38,6 +38,7 @@ mod search;
 mod settings;
 mod shared_gtids;
 mod splitter;
+mod summary;
 mod time_search;
 mod verifier;
 
@@ -67,5 +68,6 @@ pub use self::search::{Lookup, Match, TextSearch};
 pub use self::settings::SettingsVersions;
 pub use self::shared_gtids::SharedGtids;
 pub use self::splitter::{Piece, Splitter, Transaction};
+pub use self::summary::{Blocks, Summary, SummaryChanges, SummaryPolicy};
 pub use self::time_search::TimeSearch;
 pub use self::verifier::Verifier;

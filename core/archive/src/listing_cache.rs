@@ -12,7 +12,8 @@ use std::sync::Arc;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_source::number;
 
-use super::{Contents, ManifestRead, Object, ObjectKind, ObjectName, Objects};
+use super::summary::block_of;
+use super::{Contents, Manifest, ManifestRead, Object, ObjectKind, ObjectName, Objects};
 
 /// This many of the newest files are not settled, and at most twice as many.
 const RECENT_FILES: usize = if cfg!(test) { 2 } else { 32 };
@@ -32,6 +33,8 @@ pub struct ListingCache {
     /// When the newest object was written.
     written_us: u64,
     common_gtids: Arc<GtidSet>,
+    /// By block. Each is among the `reads` in place of its files, whose objects are left out.
+    summaries: BTreeMap<u64, Arc<Manifest>>,
 }
 
 impl ListingCache {
@@ -48,6 +51,36 @@ impl ListingCache {
         objects
             .map_while(move |(name, _)| name.file.starts_with(stem).then_some(name))
             .filter(move |name| name.file.starts_with(prefix) || name.file == stem)
+    }
+
+    /// Takes a full listing, and the summaries that stand for some of its files.
+    pub fn replace_all(
+        &mut self,
+        mut listed: Vec<(ObjectName, Object)>,
+        summaries: Vec<Arc<Manifest>>,
+    ) {
+        let by_block = summaries
+            .into_iter()
+            .filter_map(|one| Some((block_of(&one.name)?, one)));
+        let wanted = BTreeMap::from_iter(by_block);
+        let key = |summary: &Manifest| ObjectName::new(&summary.name, ObjectKind::Manifest);
+        let is_dropped = |block: &u64, old: &mut Arc<Manifest>| {
+            wanted
+                .get(block)
+                .is_none_or(|new| new.object() != old.object())
+        };
+        for (_, old) in Vec::from_iter(self.summaries.extract_if(.., is_dropped)) {
+            self.forget_read(&key(&old));
+        }
+        listed.retain(|(name, _)| !is_summarized(name, &wanted));
+        self.replace(&[String::new()], listed);
+        for (block, summary) in wanted {
+            if !self.summaries.contains_key(&block) {
+                self.forget_read(&key(&summary));
+                self.set_read(key(&summary), ManifestRead::Valid(summary.clone()));
+                self.summaries.insert(block, summary);
+            }
+        }
     }
 
     /// Takes a listing of all objects with these prefixes.
@@ -73,7 +106,7 @@ impl ListingCache {
         self.written_us = self
             .written_us
             .max(object.as_ref().map_or(0, |one| one.written_us));
-        if self.objects.get(&name) == object.as_ref() {
+        if self.objects.get(&name) == object.as_ref() || is_summarized(&name, &self.summaries) {
             return;
         }
         self.forget_read(&name);
@@ -85,6 +118,9 @@ impl ListingCache {
 
     /// Has a manifest read again.
     pub fn forget_read(&mut self, name: &ObjectName) {
+        if is_summarized(name, &self.summaries) {
+            return;
+        }
         if name.is_binlog() && number(&name.file) < self.boundary {
             self.unsettle();
         }
@@ -188,17 +224,38 @@ impl ListingCache {
     }
 }
 
+fn is_summarized(name: &ObjectName, summaries: &BTreeMap<u64, Arc<Manifest>>) -> bool {
+    name.is_binlog() && block_of(&name.file).is_some_and(|block| summaries.contains_key(&block))
+}
+
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use kingbus_base::fingerprint::Fingerprint;
 
     use super::*;
-    use crate::Manifest;
     use crate::fixtures::{Storage, gtids, leader_from, manifest};
+    use crate::{Blocks, Inventory, SummaryPolicy};
 
-    /// Returns the contents and the number of manifests read.
     fn update(cache: &mut ListingCache, storage: &Storage) -> (Contents, usize) {
-        cache.replace(&[String::new()], storage.listing());
+        update_with(cache, storage, &SummaryPolicy::default())
+    }
+
+    /// Returns the contents and the number of the files' manifests that were read.
+    pub(crate) fn update_with(
+        cache: &mut ListingCache,
+        storage: &Storage,
+        policy: &SummaryPolicy,
+    ) -> (Contents, usize) {
+        let listed = storage.listing();
+        let blocks = Blocks::of(listed.iter().map(|(name, object)| (name, object)));
+        let names = listed
+            .iter()
+            .filter(|(name, _)| blocks.is_summarized_by(name));
+        let summaries = Vec::from_iter(names.map(|(name, _)| match storage.read(name) {
+            ManifestRead::Valid(summary) => summary,
+            other => panic!("{other:?}"),
+        }));
+        cache.replace_all(listed, policy.choose(summaries, &storage.unreadable));
         let unread = cache.unread();
         for (name, _) in &unread {
             cache.set_read(name.clone(), storage.read(name));
@@ -208,25 +265,32 @@ mod tests {
 
     fn describe(contents: &Contents) -> String {
         let start = leader_from(9).start;
+        let files = |inventory: &Inventory| {
+            let all = inventory.files().iter().flat_map(|one| one.files());
+            format!("{:?} {}", Vec::from_iter(all), inventory.file_count())
+        };
         format!(
             "{:?}",
             (
-                (contents.all().files(), contents.closed().files()),
+                (files(contents.all()), files(contents.closed())),
+                (contents.objects(), contents.all().transactions()),
                 (contents.problems(Some(&start)), contents.recoverable()),
                 (contents.garbage(), contents.closed().extend_start(&start)),
-                BTreeSet::from_iter(contents.modified()),
+                BTreeSet::from_iter(contents.modified().filter(|name| !start.starts_after(name))),
             )
         )
     }
 
     #[test]
     fn any_changes_give_the_contents_of_a_fresh_listing() {
-        for seed in 0..200_u64 {
+        let mut summaries = 0;
+        for seed in 0..400_u64 {
             let (mut storage, mut cache) = (Storage::default(), ListingCache::default());
             let mut last = 0;
             for step in 0..40_u32 {
                 let draw = |below: u64| Fingerprint::of(&(seed, step, below)) % below;
-                let names = storage.listing();
+                let mut names = storage.listing();
+                names.retain(|(name, _)| name.is_binlog());
                 let any = names
                     .get(draw(names.len() as u64 + 1) as usize)
                     .map(|(name, _)| name.to_string());
@@ -246,14 +310,22 @@ mod tests {
                         storage.close(last);
                     }
                 }
-                let (cached, _) = update(&mut cache, &storage);
-                assert_eq!(
-                    describe(&cached),
-                    describe(&storage.contents()),
-                    "{seed} {step}"
-                );
+                let policy = SummaryPolicy {
+                    first_stored: Some("b.9".to_owned()),
+                    expiry_s: if draw(8) == 0 { 2_000 } else { 0 },
+                };
+                let (cached, _) = update_with(&mut cache, &storage, &policy);
+                let fresh = storage.contents();
+                assert_eq!(describe(&cached), describe(&fresh), "{seed} {step}");
+                let mut own = cached.all().files().iter().filter(|one| !one.is_summary());
+                assert!(own.all(|one| fresh.all().get(&one.name) == Some(one)));
+                summaries += usize::from(cached.closed().last_summary().is_some());
+                if seed % 2 == 0 {
+                    storage.summarize(&cached, &policy);
+                }
             }
         }
+        assert!(summaries > 500, "{summaries}");
     }
 
     #[test]

@@ -2,6 +2,7 @@
 //! large archive gets one only now and then, and whenever a partial one shows something unexpected.
 
 use kingbus_base::fingerprint::Fingerprint;
+use kingbus_source::number;
 
 use super::{Contents, LogState, ObjectName};
 
@@ -71,13 +72,21 @@ impl ListingSchedule {
             return Extent::all();
         }
         let files = contents.closed().files();
+        let summary = contents.closed().last_summary();
+        let is_summarized =
+            |name: &str| summary.is_some_and(|last| number(name) <= number(&last.name));
+        if log.start.file.as_deref().is_some_and(is_summarized) {
+            return Extent::all();
+        }
         let (first, from) = match (interest, files.first().zip(files.last())) {
             (Interest::Files(names), _) if names.len() * LOOKUP_OBJECTS <= contents.objects() => {
                 return Extent::Files(names);
             }
             (Interest::Recent, Some((first, last))) => (first, last.name.clone()),
-            (Interest::Since(name), Some((first, _))) => (first, name),
-            (Interest::All | Interest::Files(_), _) | (_, None) => return Extent::all(),
+            (Interest::Since(name), Some((first, _))) if !is_summarized(&name) => (first, name),
+            (Interest::All | Interest::Since(_) | Interest::Files(_), _) | (_, None) => {
+                return Extent::all();
+            }
         };
         // With one more digit, the numbers in between do not share the prefix.
         if from.len() != log.current_file.len() {

@@ -1,12 +1,14 @@
 //! Defines the manifest of an archived file. Older versions ignore unknown fields, so optional ones
 //! may be added. Any other change needs a new `format` number.
 
+use std::sync::Arc;
+
 use kingbus_binlog::gtid::{GtidSet, Uuid};
 use kingbus_binlog::scn::Scn;
 use kingbus_source::number;
 use serde::{Deserialize, Serialize};
 
-use super::{ObjectKind, ObjectName, SharedGtids};
+use super::{ObjectKind, ObjectName, SharedGtids, Summary, summary};
 use crate::error::ManifestError;
 
 /// The current manifest format.
@@ -52,6 +54,9 @@ pub struct Manifest {
     /// The schema history that covers the file, if the cluster kept one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schemas: Option<Part>,
+    /// Set if it stands for many files. It then names no object, and cannot be downloaded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub summary: Option<Arc<Summary>>,
     /// `first_commit` in microseconds since 1970.
     #[serde(skip)]
     pub first_commit_us: Option<u64>,
@@ -104,8 +109,34 @@ impl Manifest {
         !self.parts.is_empty()
     }
 
+    pub fn is_summary(&self) -> bool {
+        self.summary.is_some()
+    }
+
+    /// Returns the name and length of the file, or of each one in a summary.
+    pub fn files(&self) -> impl Iterator<Item = (&str, u64)> {
+        let own = (!self.is_summary()).then_some((&*self.name, self.bytes));
+        let summarized = self.summary.iter().flat_map(|summary| &summary.files);
+        own.into_iter()
+            .chain(summarized.map(|(name, bytes)| (&**name, *bytes)))
+    }
+
+    pub fn first_name(&self) -> &str {
+        self.files().next().map_or(&self.name, |(name, _)| name)
+    }
+
+    /// Whether it is this file, or a summary that has it.
+    pub fn has_file(&self, file: &str) -> bool {
+        (number(self.first_name())..=number(&self.name)).contains(&number(file))
+            && self.files().any(|(name, _)| name == file)
+    }
+
     /// Returns the name of the manifest's own object.
     pub fn object(&self) -> ObjectName {
+        if let Some(Summary { fingerprint, .. }) = self.summary.as_deref() {
+            let block = summary::block_of(&self.name).unwrap_or_default();
+            return ObjectName::new(&summary::stem(block), ObjectKind::Summary(*fingerprint));
+        }
         let kind = match self.parts.last() {
             Some(last) => ObjectKind::PartialManifest(last.id),
             None => ObjectKind::Manifest,
@@ -128,7 +159,8 @@ impl Manifest {
             let name = ObjectName::new(&self.name, kind(part.id));
             (name, Some(part.object_bytes))
         };
-        let data = (!self.is_partial()).then(|| (self.data_object(), self.object_bytes));
+        let is_closed = !self.is_partial() && !self.is_summary();
+        let data = is_closed.then(|| (self.data_object(), self.object_bytes));
         let parts = (self.parts.iter()).map(move |part| named(part, ObjectKind::Part));
         let schemas = (self.schemas.iter()).map(move |part| named(part, ObjectKind::Schemas));
         data.into_iter().chain(parts).chain(schemas)

@@ -6,7 +6,7 @@ use std::fmt;
 
 use kingbus_base::shared::SharedMap;
 
-/// The name of an object that belongs to a binlog file, a backup, a drill or the settings.
+/// The name of an object that belongs to a binlog file, a backup, a drill, a summary or the settings.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ObjectName {
     pub file: String,
@@ -42,6 +42,10 @@ pub enum ObjectKind {
     Drill,
     /// `stream.NUMBER.settings`: the stream's settings. The highest number is the current version.
     Settings(u32),
+    /// `summary.BLOCK.FINGERPRINT.summary`: one manifest for a thousand files.
+    Summary(u32),
+    /// `summary.BLOCK.FINGERPRINT.manifests`: a copy of their manifests, compressed.
+    Manifests(u32),
 }
 
 /// An object as the storage lists it. Any change to the object changes this value.
@@ -86,6 +90,8 @@ impl ObjectName {
             "started" => (stem, ObjectKind::Started),
             "drill" => (stem, ObjectKind::Drill),
             "settings" => with_id(ObjectKind::Settings)?,
+            "summary" => with_id(ObjectKind::Summary)?,
+            "manifests" => with_id(ObjectKind::Manifests)?,
             _ => return None,
         };
         Some(ObjectName::new(file, kind)).filter(|parsed| parsed.to_string() == name)
@@ -129,6 +135,8 @@ impl fmt::Display for ObjectName {
             ObjectKind::Started => write!(f, "{file}.started"),
             ObjectKind::Drill => write!(f, "{file}.drill"),
             ObjectKind::Settings(number) => write!(f, "{file}.{number:08x}.settings"),
+            ObjectKind::Summary(id) => write!(f, "{file}.{id:08x}.summary"),
+            ObjectKind::Manifests(id) => write!(f, "{file}.{id:08x}.manifests"),
         }
     }
 }
@@ -153,6 +161,8 @@ mod tests {
                 Started,
                 Drill,
                 Settings(2),
+                Summary(2),
+                Manifests(2),
             ];
             for kind in [PartialManifest(1), Part(u32::MAX), Schemas(0)]
                 .into_iter()

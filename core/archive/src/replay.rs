@@ -33,6 +33,8 @@ pub struct Replay {
 pub enum Next {
     /// Continue with this file.
     File(Arc<Manifest>),
+    /// Choose again, with the files of this summary in its place.
+    Summary(Arc<Manifest>),
     /// Continue from the node's log, with this request.
     Node(DumpRequest),
     /// Fail with error 1236 and this message.
@@ -90,8 +92,12 @@ impl Replay {
         let ahead = &files[files.partition_point(done)..];
         let next = match (&self.request.place, last) {
             (None, _) => self.by_gtids(ahead, oldest),
+            (Some(_), Some(_)) if ahead.first().is_some_and(|next| next.is_summary()) => {
+                Next::Summary(ahead[0].clone())
+            }
             (Some(_), Some(last)) => self.behind(last, ahead.first(), oldest),
-            (Some(place), None) => match ahead.iter().find(|file| file.name == place.file) {
+            (Some(place), None) => match ahead.iter().find(|file| file.has_file(&place.file)) {
+                Some(file) if file.is_summary() => Next::Summary(file.clone()),
                 Some(file) => Next::File(file.clone()),
                 None => Next::Refuse(DumpError::NoSuchFile, NO_SUCH_FILE.to_owned()),
             },
@@ -116,10 +122,12 @@ impl Replay {
     fn by_gtids(&self, ahead: &[Arc<Manifest>], oldest: &RetainedStart) -> Next {
         let has = &self.request.executed;
         let is_wanted = |file: &&Arc<Manifest>| {
-            !has.contains_set(&file.gtids) || file.gtids.is_empty() && self.file.is_some()
+            let may_be_empty = file.gtids.is_empty() || file.is_summary();
+            !has.contains_set(&file.gtids) || may_be_empty && self.file.is_some()
         };
         let mut missing = oldest.purged.minus(has);
         match ahead.iter().find(is_wanted) {
+            Some(file) if file.is_summary() => Next::Summary(file.clone()),
             Some(file) if has.contains_set(&file.before.to_set()) => Next::File(file.clone()),
             _ if missing.is_empty() => Next::Node(self.request.clone()),
             Some(_) | None => {

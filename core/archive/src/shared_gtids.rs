@@ -34,7 +34,7 @@ impl SharedGtids {
     }
 
     /// Uses `common` if it has most of this set, and otherwise replaces it for the next one.
-    pub(crate) fn share(&mut self, common: &mut Arc<GtidSet>) {
+    pub fn share(&mut self, common: &mut Arc<GtidSet>) {
         let all = self.to_set();
         let own = all.minus(common);
         if all.contains_set(common) && own.intervals() <= OWN_INTERVALS_MAX {

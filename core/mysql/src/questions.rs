@@ -511,8 +511,8 @@ impl Question {
     }
 }
 
-/// Lists the users' databases, and then their tables. Reading only names opens no table. A name that starts with `#` is
-/// a stray directory or belongs to a running `ALTER TABLE`.
+/// Lists the users' databases, and then their tables. Reading only names opens no table. A name that starts
+/// with `#` is a stray directory or belongs to a running `ALTER TABLE`.
 pub(crate) fn objects_query() -> String {
     format!(
         "SELECT SCHEMA_NAME, '' FROM information_schema.schemata WHERE SCHEMA_NAME NOT LIKE '#%' AND {} \

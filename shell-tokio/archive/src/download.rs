@@ -60,6 +60,7 @@ impl Download {
 
     /// Creates a download that also verifies the SHA-256 at the end of each object.
     pub fn with_digest(bucket: &Bucket, file: &Manifest) -> Result<Download, ArchiveError> {
+        assert!(!file.is_summary(), "a summary has no data");
         bucket.check_key(file)?;
         let parts = file.parts.iter().rev();
         let mut later: Vec<_> = parts

@@ -22,6 +22,7 @@ mod read_failures;
 mod repair_copies;
 mod retries;
 mod settings;
+mod summaries;
 mod upload;
 mod view;
 
@@ -32,6 +33,7 @@ use kingbus_api::search::{FoundTransaction, SearchKey};
 use kingbus_api::status::Status;
 use kingbus_archive::{
     Backlog, Backup, Extent, Interest, ListingSchedule, LogState, Lookup, Recovery, RetainedStart,
+    SummaryPolicy,
 };
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_binlog::scn::Scn;
@@ -39,6 +41,7 @@ use kingbus_cdc::resume::{self, ResumeError};
 use kingbus_node::io::ListedFile;
 use kingbus_platform::config::{self, Config};
 use kingbus_platform::metrics::counters::ArchiveGauges;
+use kingbus_platform::os;
 use kingbus_store::node::handle::{NODE_UNRESPONSIVE, NodeHandle};
 use kingbus_store::node::subscriptions::Subscription;
 use tokio::sync::watch::Receiver;
@@ -143,6 +146,7 @@ impl Archive {
             *bucket = bucket.reopen()?;
         }
         let (log, now_ms) = (LogState::from(status), since.elapsed().as_millis() as u64);
+        manifests.use_summaries(summary_policy(&settings, &log));
         let extent = match self.seen().filter(|_| !self.is_listing_stale()) {
             Some(seen) => schedule.extent(interest, &seen.contents, &log, now_ms),
             None => Extent::all(),
@@ -205,7 +209,8 @@ impl Archive {
                 all.find(|backup| backup.recorded_clone.is_some() && is_wanted(&backup.name));
             return Ok((listing.bucket, found.ok_or_else(missing)?.clone()));
         }
-        // The recipient is erased, so the binlog after the backup must be there now. A loss leads to a full listing.
+        // The recipient is erased, so the binlog after the backup must be there now. A loss leads to a
+        // full listing.
         let recovery = Recovery::new(&listing.contents, Some(&log));
         let newest = recovery.newest_good_clone().ok_or_else(missing)?;
         if let Some(file) = recovery
@@ -282,20 +287,20 @@ impl Archive {
         if !may_be_older {
             return here;
         }
-        let Some(Listing {
-            bucket, inventory, ..
-        }) = self.current(&status).await.map_err(Refusal::unavailable)?
-        else {
+        let Some(listing) = self.current(&status).await.map_err(Refusal::unavailable)? else {
             return here;
         };
         let oldest = RetainedStart::from(&*status);
+        let inventory =
+            listing.expanded(|inventory| Some(inventory.locate(search_key, &oldest)?.0));
+        let inventory = inventory.await.map_err(Refusal::unavailable)?;
         let Some((file, has_earlier)) = inventory.locate(search_key, &oldest) else {
             let is_first = inventory.extend_start(&oldest).purged == oldest.purged;
             return here.map(|found| FoundTransaction { is_first, ..found });
         };
         let (mut lookup, mut download) = (
             Lookup::new(search_key, file.clone()),
-            Download::new(&bucket, file).map_err(Refusal::unavailable)?,
+            Download::new(&listing.bucket, file).map_err(Refusal::unavailable)?,
         );
         while let Some(block) = download.next().await.map_err(Refusal::unavailable)? {
             if let Some(mut found) = lookup
@@ -310,6 +315,16 @@ impl Archive {
             "The transaction is missing from {} in the archive. Run `kingbus verify`.",
             file.name
         )))
+    }
+}
+
+pub fn summary_policy(settings: &config::Archive, log: &LogState) -> SummaryPolicy {
+    let expiry_s = settings
+        .keep_s
+        .map(|keep_s| os::unix_time().saturating_sub(keep_s));
+    SummaryPolicy {
+        first_stored: log.start.file.clone(),
+        expiry_s: expiry_s.unwrap_or(0),
     }
 }
 

@@ -51,16 +51,16 @@ impl Archive {
     /// Scans an archived file for the number of the first transaction at or after an offset.
     async fn archived_scn(&self, status: &Status, name: &str, offset: u64) -> Result<Scn, Refusal> {
         let listing = self.current(status).await.map_err(Refusal::unavailable)?;
-        let file = listing
-            .as_ref()
-            .and_then(|listing| Some((&listing.bucket, listing.inventory.get(name)?)));
-        let (bucket, file) = file.ok_or_else(|| {
+        let purged = || {
             Refusal::new(
                 ErrorCode::Purged,
                 format!("{name} is purged and not in the archive"),
             )
-        })?;
-        let mut download = Download::new(bucket, file).map_err(Refusal::unavailable)?;
+        };
+        let listing = listing.ok_or_else(purged)?;
+        let file = listing.file(name).await.map_err(Refusal::unavailable)?;
+        let file = file.ok_or_else(purged)?;
+        let mut download = Download::new(&listing.bucket, &file).map_err(Refusal::unavailable)?;
         let (mut splitter, mut earlier, mut read) = (Splitter::default(), file.before.count(), 0);
         while read < offset.saturating_add(GTID_EVENT_BYTES_MAX)
             && let Some(block) = download.next().await.map_err(Refusal::unavailable)?

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use kingbus_archive::{
-    Contents, Extent, FORMAT, ListingCache, Manifest, ManifestRead, Object, ObjectName,
+    Blocks, Contents, Extent, FORMAT, ListingCache, Manifest, ManifestRead, Object, ObjectKind,
+    ObjectName, SummaryPolicy,
 };
 use kingbus_platform::os::timestamp;
 use kingbus_source::number;
@@ -19,7 +20,7 @@ use super::bucket::is_cold;
 use crate::{ArchiveError, ObjectFault, backups};
 
 /// Maximum number of concurrent manifest fetches.
-const FETCHES_MAX: usize = 32;
+pub(crate) const FETCHES_MAX: usize = 32;
 
 /// Maximum manifest size. GTID sets can be heavily fragmented.
 const MANIFEST_BYTES_MAX: u64 = 16 << 20;
@@ -39,9 +40,17 @@ pub struct Manifests {
     cache: ListingCache,
     /// When each manifest that could not be read is requested again.
     retries: BTreeMap<ObjectName, Instant>,
+    /// Without one, every file's own manifest is read.
+    policy: Option<SummaryPolicy>,
+    summaries: BTreeMap<ObjectName, Arc<Manifest>>,
 }
 
 impl Manifests {
+    /// Lets summaries stand for old files, from the next full listing on.
+    pub fn use_summaries(&mut self, policy: SummaryPolicy) {
+        self.policy = Some(policy);
+    }
+
     /// Lists the storage and fetches the changed manifests of the newest `files_max` files,
     /// and of all backups. Manifests fetched before an error stay cached.
     pub async fn update(
@@ -96,9 +105,43 @@ impl Manifests {
                 Vec::from_iter(prefixes)
             }
         };
-        self.cache
-            .replace(&prefixes, bucket.objects(&prefixes).await?);
+        let listed = bucket.objects(&prefixes).await?;
+        if *extent == Extent::all() {
+            let summaries = self.choose_summaries(bucket, &listed).await?;
+            self.cache.replace_all(listed, summaries);
+        } else {
+            self.cache.replace(&prefixes, listed);
+        }
         Ok(())
+    }
+
+    async fn choose_summaries(
+        &mut self,
+        bucket: &Bucket,
+        listed: &[(ObjectName, Object)],
+    ) -> Result<Vec<Arc<Manifest>>, ArchiveError> {
+        let Some(policy) = &self.policy else {
+            return Ok(Vec::new());
+        };
+        let blocks = Blocks::of(listed.iter().map(|(name, object)| (name, object)));
+        let names = listed.iter().map(|(name, _)| name);
+        let mut names =
+            BTreeSet::from_iter(names.filter(|name| blocks.is_summarized_by(name)).cloned());
+        self.summaries.retain(|name, _| names.remove(name));
+        let fetch = |name: ObjectName| async move { (read(bucket, &name, 0).await, name) };
+        let mut fetched = stream::iter(names).map(fetch).buffered(FETCHES_MAX);
+        while let Some((read, name)) = fetched.next().await {
+            match read {
+                Ok(ManifestRead::Valid(summary)) => drop(self.summaries.insert(name, summary)),
+                Err(error @ Error::Generic { .. }) if !is_cold(&error) => {
+                    return Err(bucket.read_error(&name, &error));
+                }
+                // The files' own manifests are read instead.
+                Ok(_) | Err(_) => {}
+            }
+        }
+        let summaries = Vec::from_iter(self.summaries.values().cloned());
+        Ok(policy.choose(summaries, &bucket.failures.corrupt_objects()))
     }
 
     /// Returns false unless the archive is a directory.
@@ -181,24 +224,27 @@ pub(crate) async fn read(
     })
 }
 
-fn parse(text: &[u8], name: &ObjectName, archived_s: u64) -> ManifestRead {
-    let json: Value = match serde_json::from_slice(text) {
-        Ok(json) => json,
-        Err(error) => return ManifestRead::Corrupt(error.to_string()),
-    };
-    let keys = KEYS.iter().filter(|key| json.get(key).is_some()).count();
-    if name.is_binlog() && keys < KEYS.len() / 2 {
-        return ManifestRead::Foreign;
-    }
-    if let Some(format) = json["format"].as_u64().filter(|n| *n != u64::from(FORMAT)) {
-        return ManifestRead::Inaccessible(format!(
-            "it has format {format}, which needs a newer version of kingbus"
-        ));
-    }
-    if !name.is_binlog() {
-        return backups::parse(json, name).unwrap_or_else(ManifestRead::Corrupt);
-    }
+pub(crate) fn parse(text: &[u8], name: &ObjectName, archived_s: u64) -> ManifestRead {
+    let describes_files = name.is_binlog() || matches!(name.kind, ObjectKind::Summary(_));
     let file = serde_json::from_slice::<Manifest>(text).map_err(|error| error.to_string());
+    if !describes_files || !file.as_ref().is_ok_and(|file| file.format == FORMAT) {
+        let json: Value = match serde_json::from_slice(text) {
+            Ok(json) => json,
+            Err(error) => return ManifestRead::Corrupt(error.to_string()),
+        };
+        let keys = KEYS.iter().filter(|key| json.get(key).is_some()).count();
+        if describes_files && keys < KEYS.len() / 2 {
+            return ManifestRead::Foreign;
+        }
+        if let Some(format) = json["format"].as_u64().filter(|n| *n != u64::from(FORMAT)) {
+            return ManifestRead::Inaccessible(format!(
+                "it has format {format}, which needs a newer version of kingbus"
+            ));
+        }
+        if !describes_files {
+            return backups::parse(json, name).unwrap_or_else(ManifestRead::Corrupt);
+        }
+    }
     let unix_us = |text: &Option<String>| timestamp::parse(text.as_deref()?).ok();
     match file.and_then(|file| {
         file.check(name)
@@ -241,7 +287,6 @@ impl Bucket {
 
 #[cfg(test)]
 mod tests {
-    use kingbus_archive::ObjectKind;
     use kingbus_platform::config;
     use object_store::PutPayload;
 

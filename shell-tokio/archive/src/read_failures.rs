@@ -48,6 +48,10 @@ impl ReadFailures {
         locked(&self.0).corrupt.remove(object);
     }
 
+    pub(crate) fn corrupt_objects(&self) -> BTreeSet<ObjectName> {
+        locked(&self.0).corrupt.keys().cloned().collect()
+    }
+
     /// Returns the corrupt objects that have not been replaced or deleted since.
     pub(crate) fn among(&self, objects: &Objects, is_full_listing: bool) -> BTreeSet<ObjectName> {
         let mut state = locked(&self.0);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use kingbus_api::dump::DumpRequest;
 use kingbus_api::dump_errors::DumpError;
 use kingbus_api::gtid_position;
-use kingbus_archive::{Manifest, Next, Replay, RetainedStart};
+use kingbus_archive::{Inventory, Manifest, Next, Replay, RetainedStart};
 use kingbus_archive_storage::{Archive, ArchiveError, Bucket, Download};
 use kingbus_base::budget::Reservation;
 use kingbus_store::node::handle::{NODE_UNRESPONSIVE, NodeHandle};
@@ -55,6 +55,8 @@ pub(crate) async fn serve_archived(
     // A rejection stops a replica permanently, so it must be based on a fresh listing.
     let mut doubts = false;
     let mut reserved = None;
+    // The number of a listing, and its inventory with the files of the summaries that were needed.
+    let mut expanded: Option<(u64, Arc<Inventory>)> = None;
     loop {
         let seen = match doubts {
             true => archive.list(&status).await,
@@ -63,7 +65,14 @@ pub(crate) async fn serve_archived(
         let Some(seen) = seen.map_err(|error| unavailable(error.to_string()))? else {
             return Ok(None);
         };
-        match replay.choose(&seen.inventory, &RetainedStart::from(&*status)) {
+        expanded.take_if(|(number, _)| *number != seen.number);
+        let (_, inventory) = expanded.get_or_insert_with(|| (seen.number, seen.inventory.clone()));
+        match replay.choose(inventory, &RetainedStart::from(&*status)) {
+            Next::Summary(summary) => {
+                let files = seen.bucket.files_of(&summary).await;
+                let files = files.map_err(|error| unavailable(error.to_string()))?;
+                *inventory = Arc::new(inventory.expanded(&summary, files));
+            }
             Next::Node(rest) => return Ok(Some(rest)),
             Next::Refuse(reason, text) if doubts => {
                 // The missing file may only be temporarily inaccessible.

@@ -176,9 +176,10 @@ impl Port {
         let status = requests.status().await.ok_or((0, GONE.to_owned()))?;
         let files = seen.inventory.contiguous_tail(&(&*status).into()).iter();
         Ok(files
-            .map(|file| FileSize {
-                name: file.name.clone(),
-                bytes: file.bytes,
+            .flat_map(|entry| entry.files())
+            .map(|(name, bytes)| FileSize {
+                name: name.to_owned(),
+                bytes,
             })
             .collect())
     }

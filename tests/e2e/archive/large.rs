@@ -2,13 +2,15 @@
 
 use std::fs;
 
-use kingbus_harness::kingbus::Cluster;
+use kingbus_harness::kingbus::{Cluster, Node};
 use kingbus_harness::mysqld::Server;
 use kingbus_harness::s3::S3;
 use kingbus_harness::scratch::Scratch;
-use kingbus_harness::{http, wait};
+use kingbus_harness::{binlog, http, wait};
+use serde_json::Value;
 
-use super::{done, fill, in_directory, stage, status, wait_recoverable};
+use super::read_through::{ask, changes};
+use super::{archive, assert_files, done, fill, in_directory, stage, status, wait_recoverable};
 
 /// Names objects that count towards the size, but belong to no file.
 fn ballast(count: usize) -> impl Iterator<Item = String> {
@@ -83,4 +85,102 @@ fn slow_bucket_is_listed_in_pages_and_by_prefix() {
         );
         assert_eq!(status(node)["flaws"], serde_json::json!([]));
     }
+}
+
+#[test]
+fn slow_summarized_files_are_served_without_their_manifests() {
+    let scratch = Scratch::new("archive-summary");
+    let directory = scratch.directory("archive");
+    let source = Server::start(&scratch, "source", &[]);
+    source.run(&[
+        "RESET BINARY LOGS AND GTIDS TO 895",
+        "CREATE DATABASE shop",
+        "CREATE TABLE shop.t (id INT PRIMARY KEY AUTO_INCREMENT, b LONGBLOB)",
+    ]);
+    let mut cluster = Cluster::prepare(&scratch, 1, false);
+    cluster.nodes[0].archive(&in_directory(&directory));
+    cluster.bootstrap();
+    cluster.follow(source.port(), "earliest");
+    for _ in 0..4 {
+        rotate(&cluster, &source, 27);
+    }
+    let summary = |suffix: &str| {
+        let entries = fs::read_dir(&directory).expect("listed").flatten();
+        let mut paths = entries.map(|entry| entry.path());
+        paths.find(|path| path.extension().is_some_and(|own| own == suffix))
+    };
+    wait::until("the files are summarized", || summary("summary"));
+
+    let node = &cluster.nodes[0];
+    let files: Value =
+        serde_json::from_str(&node.call("GET", "/v1/archive/files", "").body).expect("JSON");
+    let time = files[50]["last_commit"].as_str().expect("a time");
+    let gtid = format!("{}:40", source.uuid());
+    let answers = |node: &Node| {
+        let positions = [&gtid, "scn:60", time, "binlog.000950:4", "earliest"];
+        let found = positions.map(|position| done(node, &["find", position]));
+        let queries = [
+            "SHOW BINLOG EVENTS IN 'binlog.000920'",
+            "SHOW BINARY LOGS",
+            "SELECT @@gtid_purged",
+        ];
+        let listed = ["", "?newest=7"].map(|query| {
+            node.call("GET", &format!("/v1/archive/files{query}"), "")
+                .body
+        });
+        let status = ["files", "bytes", "first_file", "recoverable", "flaws"]
+            .map(|key| status(node)[key].clone());
+        (
+            found,
+            changes(node, "90"),
+            queries.map(|query| ask(node, query)),
+            listed,
+            status,
+        )
+    };
+    let before = answers(node);
+    cluster.purge("binlog.001001");
+    cluster.nodes[0].stop();
+
+    // No listing can show this.
+    let manifest = directory.join("binlog.000950.json");
+    let (text, state) = (
+        fs::read(&manifest).expect("read"),
+        fs::metadata(&manifest).expect("found"),
+    );
+    let replace = |text: &[u8]| {
+        fs::write(&manifest, text).expect("written");
+        let file = fs::File::open(&manifest).expect("opened");
+        file.set_modified(state.modified().expect("a time"))
+            .expect("it is ours");
+    };
+    replace(&vec![b' '; text.len()]);
+    cluster.nodes[0].start();
+    let node = &cluster.nodes[0];
+    wait_recoverable(node, &source);
+    assert_eq!(answers(node), before);
+    for way in ["GTIDS", "NON-GTIDS"] {
+        let (to, option) = (
+            scratch.directory(way),
+            format!("--read-from-remote-source=BINLOG-DUMP-{way}"),
+        );
+        assert_eq!(
+            binlog::try_fetch_with(node.port(), "binlog.000895", &to, &[&option]),
+            Ok(())
+        );
+        assert_files(&source, &to, 895..=1002);
+    }
+    assert!(!archive(node, &["verify"]).1);
+
+    replace(&text);
+    fs::write(summary("manifests").expect("written"), "corrupt").expect("written");
+    assert_eq!(answers(node), before);
+
+    fs::remove_file(directory.join("binlog.000930.zst")).expect("removed");
+    let (output, _) = node.command(&["doctor"], None);
+    assert!(output.contains("binlog.000930.zst is missing"), "{output}");
+    fill(&source, 1, 100);
+    wait::until("the summary is deleted", || {
+        summary("summary").is_none().then_some(())
+    });
 }

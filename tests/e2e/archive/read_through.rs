@@ -16,7 +16,7 @@ use mysql::prelude::Queryable;
 use super::{assert_files, done, fill, in_directory, refused, stage, text};
 
 /// Runs a query on a node and returns the first column.
-fn ask(node: &Node, query: &str) -> Vec<String> {
+pub(super) fn ask(node: &Node, query: &str) -> Vec<String> {
     let url = format!(
         "mysql://{REPL}:{REPL}@127.0.0.1:{}?prefer_socket=false",
         node.port()
@@ -27,7 +27,7 @@ fn ask(node: &Node, query: &str) -> Vec<String> {
         .expect(query)
 }
 
-fn changes(node: &Node, after: &str) -> Vec<String> {
+pub(super) fn changes(node: &Node, after: &str) -> Vec<String> {
     let lines = done(
         node,
         &[

@@ -110,7 +110,9 @@ impl<'a> Recovery<'a> {
     pub fn first_needed_file(&self, backup: &Backup) -> Option<&'a str> {
         let files = self.contents.closed().files();
         let held = files.partition_point(|file| backup.gtids.contains_set(&file.before.to_set()));
-        files.get(held.saturating_sub(1)).map(|file| &*file.name)
+        files
+            .get(held.saturating_sub(1))
+            .map(|file| file.first_name())
     }
 
     pub fn window(&self) -> Option<Window> {

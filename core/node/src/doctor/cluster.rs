@@ -40,8 +40,8 @@ pub(super) fn check_cluster(
     }
 
     if let Some(error) = &settings.config_error {
-        let fix = "Correct it, and reload it with SIGHUP. Until then, none of its changes take effect, and the \
-            node cannot be restarted.";
+        let fix = "Correct it, and reload it with SIGHUP. Until then, none of its changes take effect, \
+            and the node cannot be restarted.";
         report.warn(
             "configuration",
             format!("The configuration is invalid: {error}"),

@@ -88,6 +88,7 @@ impl Both {
             let read = match replay.choose(&self.inventory(), &self.oldest) {
                 Next::Node(rest) => break Ok(rest),
                 Next::Refuse(_, text) => Err(text),
+                Next::Summary(_) => unreachable!("the archive is small"),
                 Next::File(file) => self
                     .bytes(&file.name)
                     .chunks(block)

@@ -283,7 +283,7 @@ mod tests {
             "d.t.a=x d.t.b=y",
             "d.t.a=x/d.t.b=",
             "d.t.a=x|*.*.b",
-            "d.t.a=x\nd.t.b",
+            "d.t.a=x d.t.b",
         ] {
             assert!(!is_valid(masks), "{masks}");
         }

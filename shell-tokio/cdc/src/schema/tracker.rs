@@ -96,15 +96,22 @@ impl SchemaTracker {
         };
         let purged = listing.inventory.before(&RetainedStart::from(&*status));
         let unread = &purged[purged.iter().take_while(|file| !is_unread(file)).count()..];
-        for file in unread {
-            match Download::schemas(&listing.bucket, file).await {
-                Ok(Some(mut history)) => {
-                    history.replaced_after = Some(file.scn.number());
-                    return Ok(Some(Arc::new(history)));
+        for entry in unread {
+            let files = listing.bucket.files_of(entry).await;
+            let files = files.map_err(Refusal::unavailable)?;
+            for file in files
+                .iter()
+                .skip_while(|file| entry.is_summary() && !is_unread(file))
+            {
+                match Download::schemas(&listing.bucket, file).await {
+                    Ok(Some(mut history)) => {
+                        history.replaced_after = Some(file.scn.number());
+                        return Ok(Some(Arc::new(history)));
+                    }
+                    Ok(None) => {}
+                    Err(error) if error.is_lost() => warn!("{error}"),
+                    Err(error) => return Err(Refusal::unavailable(error)),
                 }
-                Ok(None) => {}
-                Err(error) if error.is_lost() => warn!("{error}"),
-                Err(error) => return Err(Refusal::unavailable(error)),
             }
         }
         Ok(current)

@@ -13,7 +13,7 @@ use anyhow::{Result, ensure};
 use clap::Subcommand;
 use kingbus_admin_api::backups::BackupStatus;
 use kingbus_admin_api::binlog::ArchiveStatus;
-use kingbus_archive::{ChoiceError, Contents, ObjectKind, Recovery};
+use kingbus_archive::{ChoiceError, Contents, ObjectKind, Recovery, SummaryPolicy};
 use kingbus_archive_storage::{Bucket, Manifests};
 use kingbus_platform::config::units;
 use kingbus_platform::os::{self, timestamp};
@@ -93,9 +93,9 @@ fn new_name(kind: &str) -> String {
 
 fn list_all(bucket: &Bucket) -> Result<Contents> {
     block_on(async {
-        Ok(Manifests::default()
-            .update(&bucket.reopen()?, usize::MAX)
-            .await?)
+        let mut manifests = Manifests::default();
+        manifests.use_summaries(SummaryPolicy::default());
+        Ok(manifests.update(&bucket.reopen()?, usize::MAX).await?)
     })
 }
 

@@ -9,7 +9,7 @@ use kingbus_archive::{
     Archiver, Cleanup, Conflict, FORMAT, LastScn, LogState, Manifest, ObjectName, OpenStep,
     OtherWriter, Round, Step, Transfer, check_chain, check_owner,
 };
-use kingbus_archive_storage::{Bucket, Listing, ObjectFault};
+use kingbus_archive_storage::{Bucket, Listing, ObjectFault, summary_policy};
 use kingbus_base::version::Version;
 use kingbus_binlog::gtid::{GtidSet, Uuid};
 use kingbus_binlog::scn::Scn;
@@ -28,8 +28,8 @@ use crate::archiver::error::ArchiverError;
 /// Minimum interval between rounds.
 const ROUND_INTERVAL: Duration = Duration::from_millis(500);
 
-/// A round deletes for at most this long, so that a large expiry does not hold up the uploads.
-const DELETING_MAX: Duration = Duration::from_secs(60);
+/// A round deletes or summarizes for at most this long, so that it does not hold up the uploads.
+const CLEANUP_MAX: Duration = Duration::from_secs(60);
 
 /// Executes the decisions of [`Archiver`].
 pub(super) struct Rounds {
@@ -40,6 +40,8 @@ pub(super) struct Rounds {
     open_file: OpenFile,
     /// The objects that were written or deleted since the last listing.
     touched: Vec<ObjectName>,
+    /// The full listing after which the summaries were last updated.
+    summarized: Option<Instant>,
     /// A separate client, so that readers' connections never wait for this thread.
     bucket: Option<Bucket>,
 }
@@ -53,6 +55,7 @@ impl Rounds {
             other_writer: OtherWriter::default(),
             open_file: OpenFile::default(),
             touched: Vec::new(),
+            summarized: None,
             bucket: None,
         }
     }
@@ -112,6 +115,9 @@ impl Rounds {
         if let Some(listing) = self.list(status).await?.filter(|_| is_complete) {
             for cleanup in [Cleanup::Expired, Cleanup::Superseded] {
                 self.clean_up(cleanup, &round, &listing, status).await?;
+            }
+            if let Err(error) = self.summarize(&round, &listing, status).await {
+                info!("{error}. Retrying after the next full listing");
             }
             self.archiver.complete(round);
         }
@@ -318,7 +324,7 @@ impl Rounds {
             };
             names = self.deletions(cleanup, round, &current).await?;
         }
-        let (deadline, mut names) = (Instant::now() + DELETING_MAX, names.into_iter().peekable());
+        let (deadline, mut names) = (Instant::now() + CLEANUP_MAX, names.into_iter().peekable());
         while let Some(object) = names.next() {
             if let Err(text) = listing.bucket.delete(&object).await {
                 info!("{text}. Retrying in an hour at the earliest");
@@ -345,6 +351,43 @@ impl Rounds {
         Ok(())
     }
 
+    /// Writes and deletes summaries, once after each full listing.
+    async fn summarize(
+        &mut self,
+        round: &Round,
+        listing: &Listing,
+        status: &Status,
+    ) -> Result<(), ArchiverError> {
+        if self.summarized.replace(listing.full_at) == Some(listing.full_at) {
+            return Ok(());
+        }
+        let (bucket, contents) = (&listing.bucket, &*listing.contents);
+        let changes = contents.summary_changes(&summary_policy(bucket.settings(), &status.into()));
+        let deadline = Instant::now() + CLEANUP_MAX;
+        for (summary, files) in &changes.new {
+            if Instant::now() >= deadline || self.owned_state(round, listing).await?.is_none() {
+                return Ok(());
+            }
+            bucket.put_summary(summary, files).await?;
+        }
+        for name in &changes.outdated {
+            if self.owned_state(round, listing).await?.is_some() {
+                bucket.delete(name).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Like [`state_during`](Self::state_during), but also `None` if the archive has another history.
+    async fn owned_state(
+        &self,
+        round: &Round,
+        listing: &Listing,
+    ) -> Result<Option<LogState>, ArchiverError> {
+        let log = self.state_during(round, listing).await?;
+        Ok(log.filter(|log| check_owner(&listing.contents, self.cluster, log).is_ok()))
+    }
+
     async fn deletions(
         &self,
         cleanup: Cleanup,
@@ -352,8 +395,7 @@ impl Rounds {
         listing: &Listing,
     ) -> Result<Vec<ObjectName>, ArchiverError> {
         let contents = &*listing.contents;
-        let log = self.state_during(round, listing).await?;
-        let Some(log) = log.filter(|log| check_owner(contents, self.cluster, log).is_ok()) else {
+        let Some(log) = self.owned_state(round, listing).await? else {
             return Ok(Vec::new());
         };
         let age = (listing.bucket.settings().keep_s, os::unix_time());

@@ -60,12 +60,21 @@ pub(crate) fn run(arguments: &Arguments, figures: &mut Results) {
 }
 
 fn measure(old: &mut Installation<'_>, directory: &Path, mut files: u64) {
+    let files_before = files;
     let mut rotate = |old: &mut Installation<'_>| {
         old.source
             .run(&["INSERT INTO d.t VALUES ()", "FLUSH BINARY LOGS"]);
         files += 1;
         wait_archived(directory, files);
     };
+    // The generated files have no summaries yet, as after an upgrade.
+    let last_block = files_before / 1_000 - 1;
+    old.measure("first_start", 1, |old| {
+        old.cluster.nodes[0].start();
+        rotate(old);
+        wait_summarized(directory, last_block);
+    });
+    old.cluster.nodes[0].stop();
     old.measure("start", 1, |old| {
         old.cluster.nodes[0].start();
         rotate(old);
@@ -73,12 +82,38 @@ fn measure(old: &mut Installation<'_>, directory: &Path, mut files: u64) {
     old.measure("rotation", 20, rotate);
     old.measure_command("status", 20, &["status"]);
     old.measure_command("find", 20, &["find", "latest"]);
+    old.measure_command("events", 20, &["events"]);
+    old.measure_command("top", 20, &["top", "--since=latest"]);
+    old.measure("web_ui", 20, |old| {
+        for path in [
+            "/v1/status",
+            "/v1/archive",
+            "/v1/archive/files?newest=20",
+            "/metrics",
+        ] {
+            assert_eq!(
+                old.cluster.nodes[0].call("GET", path, "").code,
+                200,
+                "{path}"
+            );
+        }
+    });
+    old.measure("doctor", 1, |old| {
+        drop(old.cluster.nodes[0].command(&["doctor"], None))
+    });
+    old.measure_command("binlogs", 1, &["binlogs"]);
     old.measure_node_memory();
-    old.measure_command(
-        "backups",
-        1,
-        &["backups", "list", &format!("--url={}", directory.display())],
-    );
+    old.measure("all_files", 1, |old| {
+        assert_eq!(
+            old.cluster.nodes[0]
+                .call("GET", "/v1/archive/files", "")
+                .code,
+            200
+        );
+    });
+    let url = format!("--url={}", directory.display());
+    old.measure_command("archive_list", 1, &["archive", "list", &url]);
+    old.measure_command("backups", 1, &["backups", "list", &url]);
 }
 
 fn gtids_before(file: u64) -> String {
@@ -86,9 +121,18 @@ fn gtids_before(file: u64) -> String {
     format!("{}{LAST_SOURCE}:1-{file}", String::from_iter(former))
 }
 
-fn wait_archived(directory: &Path, number: u64) {
+pub(super) fn wait_archived(directory: &Path, number: u64) {
     let manifest = directory.join(format!("binlog.{number:06}.json"));
     wait::until("the file is archived", || manifest.exists().then_some(()));
+}
+
+fn wait_summarized(directory: &Path, block: u64) {
+    let prefix = format!("summary.{block}.");
+    wait::until("the files are summarized", || {
+        let entries = fs::read_dir(directory).expect("listed").flatten();
+        let mut names = entries.filter_map(|entry| entry.file_name().into_string().ok());
+        names.find(|name| name.starts_with(&prefix) && name.ends_with(".summary"))
+    });
 }
 
 /// Writes the objects of earlier files with one transaction each. Only their manifests are ever read.

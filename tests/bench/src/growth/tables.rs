@@ -9,6 +9,7 @@ use kingbus_harness::scratch::Scratch;
 use kingbus_harness::wait;
 use mysql::prelude::Queryable;
 
+use super::files::wait_archived;
 use super::{Arguments, Installation, Results, sizes};
 
 const TENANT_TABLES: u64 = 50;
@@ -26,6 +27,14 @@ pub(crate) fn tenants(arguments: &Arguments, figures: &mut Results) {
         }
         wide.measure_command("snapshot", 1, &["schema", "snapshot"]);
         measure_ddl(&mut wide);
+        let mut file = 0;
+        wide.measure("rotation", 20, |wide| {
+            wide.source.run(&["FLUSH BINARY LOGS"]);
+            file += 1;
+            wait_archived(&scratch.path().join("archive"), file);
+        });
+        wide.measure_command("history", 5, &["history", "tenant_0.work_1", "1"]);
+        wide.measure_command("schema", 5, &["schema", "--tables=tenant_0.orders"]);
 
         let updates =
             (0..tenants).map(|tenant| format!("UPDATE tenant_{tenant}.orders SET state = 2;"));
@@ -83,7 +92,10 @@ fn install<'a>(
     ];
     let source = Versions::all(version).start_source(scratch, &flags);
     source.run(&["GRANT REFERENCES ON *.* TO repl"]);
-    let cluster = Cluster::start(scratch, 1);
+    let mut cluster = Cluster::prepare(scratch, 1, false);
+    let directory = scratch.directory("archive");
+    cluster.nodes[0].archive(&format!("url = \"{}\"\n", directory.display()));
+    cluster.bootstrap();
     cluster.follow(source.port(), "earliest");
     cluster.nodes[0].wait_output(&["status"], "unknown: 0");
     Installation {

@@ -73,10 +73,10 @@ pub(crate) async fn archive(port: Port) -> Result<Json<ArchiveStatus>, Response>
         let files = seen.inventory.files();
         // Binlog purged since the listing may also have been archived since then.
         let oldest = Some(&log.start).filter(|_| seen.is_current(&status));
-        answer.files = Some(files.len());
+        answer.files = Some(seen.inventory.file_count());
         answer.full_listing_age_seconds = Some(seen.full_at.elapsed().as_secs());
         answer.bytes = seen.inventory.bytes();
-        answer.first_file = files.first().map(|file| file.name.clone());
+        answer.first_file = files.first().map(|file| file.first_name().to_owned());
         answer.last_file = files.last().map(|file| file.name.clone());
         answer.flaws = seen.contents.problems(oldest);
         answer.recoverable = seen.contents.recoverable().cloned().map(recoverable_range);
@@ -104,11 +104,19 @@ pub(crate) async fn archived(
         return Ok(Json(Vec::new()));
     };
     let inventory = &seen.inventory;
-    let files = inventory.files();
-    let files = &files[newest.map_or(0, |newest| files.len().saturating_sub(newest))..];
+    let count = newest.unwrap_or(usize::MAX);
+    let mut files = Vec::new();
+    for entry in inventory.files().iter().rev() {
+        if files.len() >= count {
+            break;
+        }
+        let own = seen.bucket.files_of(entry).await.map_err(unavailable)?;
+        files.extend(own.into_iter().rev());
+    }
+    files.truncate(count);
     let gaps = inventory.gaps(Some(&RetainedStart::from(&*status)));
     let mut gaps = BTreeMap::from_iter(gaps.into_iter().map(|gap| (gap.after, gap.missing)));
-    let all = files.iter().map(|file| ArchivedFile {
+    let all = files.into_iter().rev().map(|file| ArchivedFile {
         name: file.name.clone(),
         bytes: file.bytes,
         sha256: file.sha256.clone(),
@@ -130,17 +138,16 @@ pub(crate) async fn archived_bytes(
     let (archive, status) = (port.dumps.archive(), port.status().await?);
     let seen = match archive
         .seen()
-        .filter(|seen| seen.inventory.get(&name).is_some())
+        .filter(|seen| seen.inventory.find(&name).is_some())
     {
         None => archive.list(&status).await.map_err(unavailable)?,
         known => known,
     };
-    let file = seen
-        .as_ref()
-        .and_then(|seen| Some((&seen.bucket, seen.inventory.get(&name)?)));
-    let (bucket, file) =
-        file.ok_or_else(|| error(StatusCode::NOT_FOUND, &format!("{name} is not archived")))?;
-    File::Archived(Download::with_digest(bucket, file).map_err(unavailable)?)
+    let missing = || error(StatusCode::NOT_FOUND, &format!("{name} is not archived"));
+    let seen = seen.ok_or_else(missing)?;
+    let file = seen.file(&name).await.map_err(unavailable)?;
+    let file = file.ok_or_else(missing)?;
+    File::Archived(Download::with_digest(&seen.bucket, &file).map_err(unavailable)?)
         .answer(&port.tasks, name)
         .await
 }

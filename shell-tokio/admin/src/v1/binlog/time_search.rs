@@ -1,5 +1,7 @@
 //! Locates a position for a request, and reads the files that a search by time asks for.
 
+use std::sync::Arc;
+
 use std::time::Duration;
 
 use kingbus_api::completeness::Completeness;
@@ -8,7 +10,7 @@ use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::search::{FoundTransaction, SearchKey};
 use kingbus_api::status::Status;
 use kingbus_archive::{Manifest, RetainedStart, TimeSearch, Transaction};
-use kingbus_archive_storage::Download;
+use kingbus_archive_storage::{Download, Listing};
 use kingbus_binlog::scn::Scn;
 use kingbus_log::state::commit_times::CommitTimes;
 use kingbus_mysql_port::local_dump::{LocalDumps, LocalFile};
@@ -141,9 +143,10 @@ async fn scan(
         node.files().await?,
     );
     let listing = dumps.archive().seen();
-    let archived = listing
-        .as_ref()
-        .map_or(&[][..], |seen| seen.inventory.before(&oldest));
+    let archived = match &listing {
+        Some(seen) => archived_around(seen, us, &oldest).await?,
+        None => Vec::new(),
+    };
     // Files from before cluster version 3 have no summary. Only the likely one is read.
     let last = own.iter().rfind(|listed| !listed.gtids.is_empty());
     let likely = indexed
@@ -182,6 +185,30 @@ async fn scan(
         read.await.map_err(Refusal::unavailable)?;
     }
     Ok(Some(search))
+}
+
+/// Returns the purged files, without the summaries that have neither the first later transaction nor the last
+/// earlier one.
+async fn archived_around(
+    listing: &Listing,
+    us: u64,
+    oldest: &RetainedStart,
+) -> Result<Vec<Arc<Manifest>>, Refusal> {
+    let expanded = listing.expanded(|inventory| {
+        let mut files = inventory.before(oldest).iter();
+        let later = files.clone().find(|file| times_of(file).latest_us >= us);
+        let earlier = files.rfind(|file| times_of(file).earliest_us < us);
+        later
+            .into_iter()
+            .chain(earlier)
+            .find(|file| file.is_summary())
+    });
+    let inventory = expanded.await.map_err(Refusal::unavailable)?;
+    let files = inventory
+        .before(oldest)
+        .iter()
+        .filter(|file| !file.is_summary());
+    Ok(files.cloned().collect())
 }
 
 fn times_of(file: &Manifest) -> CommitTimes {
