@@ -53,13 +53,12 @@ impl Uuid {
 
 impl fmt::Display for Uuid {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (i, byte) in self.0.iter().enumerate() {
-            if matches!(i, 4 | 6 | 8 | 10) {
-                f.write_str("-")?;
-            }
-            write!(f, "{byte:02x}")?;
+        let mut text = [b'-'; 36];
+        for (dashes, group) in [0..4, 4..6, 6..8, 8..10, 10..16].into_iter().enumerate() {
+            let digits = &mut text[2 * group.start + dashes..2 * group.end + dashes];
+            hex::encode_to_slice(&self.0[group], digits).expect("it is twice as long");
         }
-        Ok(())
+        f.write_str(str::from_utf8(&text).expect("it is ASCII"))
     }
 }
 
