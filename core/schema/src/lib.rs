@@ -79,5 +79,6 @@ pub use source_traits::SourceTraits;
 pub use stale::Consumer;
 pub use statement::sql_mode;
 pub use statement::{Author, Statement};
+pub use stored::EncodedTables;
 pub use tracker::{Draft, Lookup, Tracker, Update};
 pub use wait::{DefinitionWait, ReadOutlook};

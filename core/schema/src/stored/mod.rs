@@ -33,7 +33,7 @@ use super::defaults::StoredDefaults;
 use super::definition::Definition;
 use super::foreign_keys::Reference;
 use super::grammar::IndexClause;
-use super::history::{History, State};
+use super::history::{History, State, States};
 use super::indexes::{IndexKind, Indexes, KeyPart};
 use super::lineage::Lineage;
 use super::{Name, Renames};
@@ -57,6 +57,11 @@ impl History {
 
     /// Encodes the history for a cluster version. Returns `None` if it is too large.
     pub fn encode(&self, version: Version) -> Option<Vec<u8>> {
+        self.encode_reusing(version, &mut EncodedTables::default())
+    }
+
+    /// The same, but the tables are not encoded again if they are those of the last call.
+    pub fn encode_reusing(&self, version: Version, tables: &mut EncodedTables) -> Option<Vec<u8>> {
         let mut history = self.clone();
         if version < POOLED_VERSION {
             history.edit_tables(
@@ -67,7 +72,14 @@ impl History {
         }
         history.tables = SharedMap::default();
         let (additions, fields) = (Additions::of(&history), Field::list(self));
-        pack(POOLED, &(history, additions, fields, Pool::of(self)))
+        if tables.frame.bytes.is_empty() || !tables.of.ptr_eq(&self.tables) {
+            tables.of = self.tables.clone();
+            tables.frame = Frame::of(&Pool::of(self));
+        }
+        join(
+            POOLED,
+            &[&Frame::of(&(history, additions, fields)), &tables.frame],
+        )
     }
 
     /// Encodes the history in full, or compactly if that does not fit.
@@ -245,12 +257,40 @@ impl Additions {
     }
 }
 
+/// The tables of a history, as they were last encoded.
+#[derive(Debug, Default)]
+pub struct EncodedTables {
+    of: SharedMap<Name, States>,
+    frame: Frame,
+}
+
+/// Compressed postcard. Consecutive frames decode like one of a tuple.
+#[derive(Debug, Default)]
+struct Frame {
+    plain_bytes: usize,
+    bytes: Vec<u8>,
+}
+
+impl Frame {
+    fn of(value: &impl Serialize) -> Frame {
+        let plain = postcard::to_stdvec(value).expect("it has no type that cannot be encoded");
+        Frame {
+            plain_bytes: plain.len(),
+            bytes: zstd::encode_all(&plain[..], 0).expect("writing to a vector cannot fail"),
+        }
+    }
+}
+
 fn pack(form: u8, history: &impl Serialize) -> Option<Vec<u8>> {
-    let plain = postcard::to_stdvec(history).expect("it has no type that cannot be encoded");
+    join(form, &[&Frame::of(history)])
+}
+
+fn join(form: u8, frames: &[&Frame]) -> Option<Vec<u8>> {
     let mut bytes = vec![form];
-    zstd::stream::copy_encode(&plain[..], &mut bytes, 0).expect("writing to a vector cannot fail");
+    frames.iter().for_each(|frame| bytes.extend(&frame.bytes));
+    let plain_bytes: usize = frames.iter().map(|frame| frame.plain_bytes).sum();
     let (plain_bytes_max, bytes_max) = limits(form);
-    (plain.len() <= plain_bytes_max && bytes.len() <= bytes_max).then_some(bytes)
+    (plain_bytes <= plain_bytes_max && bytes.len() <= bytes_max).then_some(bytes)
 }
 
 /// Returns a form's size limits before and after compression.
@@ -426,6 +466,22 @@ impl History {
             _ => self.encode(POOLED_VERSION),
         };
         History::decode(&bytes.expect("small")).expect("valid")
+    }
+}
+
+#[test]
+fn encoded_tables_are_reused_only_until_one_changes() {
+    use crate::merge::tests::{ddl, tracked};
+
+    let (mut history, mut tables) = (tracked(&[("t", "id INT")]), EncodedTables::default());
+    for (number, text) in (12..).zip([
+        "CREATE DATABASE e",
+        "ALTER TABLE t ADD v INT",
+        "DROP DATABASE e",
+    ]) {
+        ddl(&mut history, number, text);
+        let reused = history.encode_reusing(POOLED_VERSION, &mut tables);
+        assert_eq!(reused, history.encode(POOLED_VERSION), "{text}");
     }
 }
 
