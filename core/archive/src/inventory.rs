@@ -131,7 +131,7 @@ impl Inventory {
             self.transactions.union(&file.gtids);
             self.last_of_cluster.insert(file.cluster, at);
             self.bytes = self.bytes.saturating_add(file.bytes);
-            self.file_count += file.summary.as_ref().map_or(1, |one| one.files.len());
+            self.file_count += file.file_count();
             if let Some(summary) = &file.summary {
                 self.summarized_objects += summary.objects;
                 self.last_summary = Some(at);
@@ -154,6 +154,17 @@ impl Inventory {
     /// Returns the number of files, including those in summaries.
     pub fn file_count(&self) -> usize {
         self.file_count
+    }
+
+    /// Returns what follows the oldest `count` files, each with how many of those it stands for.
+    pub fn after_files(&self, mut count: usize) -> Vec<(&Arc<Manifest>, usize)> {
+        let mut rest = Vec::new();
+        for entry in &self.files {
+            let skipped = count.min(entry.file_count());
+            count -= skipped;
+            rest.extend((skipped < entry.file_count()).then_some((entry, skipped)));
+        }
+        rest
     }
 
     pub(super) fn summarized_objects(&self) -> usize {

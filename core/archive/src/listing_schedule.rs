@@ -44,7 +44,7 @@ pub enum Extent {
 pub struct ListingSchedule {
     /// When the next full listing is due.
     due_ms: u64,
-    /// The term of the last one, if this node was the leader.
+    /// The term of the last listing, if this node was the leader.
     leader_term: Option<u64>,
     /// The fingerprint of the first file and the problems that it showed.
     shown: u64,
@@ -62,14 +62,20 @@ impl ListingSchedule {
     /// Returns what to list, given the latest contents.
     pub fn extent(
         &self,
-        interest: Interest,
+        mut interest: Interest,
         contents: &Contents,
         log: &LogState,
         now_ms: u64,
     ) -> Extent {
-        // Only the leader writes binlog, so it knows all changes since its first listing.
-        if now_ms >= self.due_ms || log.is_leader && self.leader_term != Some(log.term) {
+        if now_ms >= self.due_ms {
             return Extent::all();
+        }
+        // Only a leader writes binlog, and only that of the files which it stores.
+        if log.is_leader && self.leader_term != Some(log.term) {
+            interest = match (interest, log.start.file.clone()) {
+                (Interest::Recent | Interest::Files(_), Some(first)) => Interest::Since(first),
+                (Interest::All | Interest::Since(_), _) | (_, None) => Interest::All,
+            };
         }
         let files = contents.closed().files();
         let summary = contents.closed().last_summary();
@@ -99,8 +105,9 @@ impl ListingSchedule {
         Extent::Prefixes(prefixes)
     }
 
-    /// Whether the result of a partial listing has to be confirmed by a full one.
+    /// Records a partial listing. Returns whether its result has to be confirmed by a full one.
     pub fn is_unexpected(&mut self, contents: &Contents, log: &LogState) -> bool {
+        self.leader_term = log.is_leader.then_some(log.term);
         let files = contents.closed().files().len();
         files < std::mem::replace(&mut self.files, files) || self.shown != shown(contents, log)
     }
@@ -144,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn large_archive_is_listed_in_full_only_when_due_or_by_a_new_leader() {
+    fn large_archive_is_listed_in_full_only_when_due() {
         let (storage, schedule, mut log) = listed(1_234);
         let contents = storage.contents();
         let extent =
@@ -165,7 +172,9 @@ mod tests {
         assert_eq!(extent(Interest::Files(names(25)), &log, 0), Extent::all());
         assert_eq!(extent(Interest::Recent, &log, 20_000), Extent::all());
         log.term += 1;
-        assert_eq!(extent(Interest::Recent, &log, 0), Extent::all());
+        log.start.file = Some("b.1201".to_owned());
+        let of_new_leader = extent(Interest::Files(names(3)), &log, 0);
+        assert!(matches!(of_new_leader, Extent::Prefixes(all) if all[0] == "b.12"));
 
         let (small, schedule, log) = listed(500);
         assert_eq!(

@@ -121,6 +121,12 @@ impl Manifest {
             .chain(summarized.map(|(name, bytes)| (&**name, *bytes)))
     }
 
+    pub(super) fn file_count(&self) -> usize {
+        self.summary
+            .as_ref()
+            .map_or(1, |summary| summary.files.len())
+    }
+
     pub fn first_name(&self) -> &str {
         self.files().next().map_or(&self.name, |(name, _)| name)
     }

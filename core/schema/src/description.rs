@@ -97,55 +97,51 @@ impl History {
         privileges: Selection,
         source: SourceTraits,
     ) -> Vec<KnownTable> {
-        self.select(self.definitions(), filter, privileges, source)
+        self.list_each(None, filter, privileges, source).collect()
     }
 
-    /// The same for the tables that are known to have existed after transaction `number`.
-    pub fn list_at(
+    /// The same, one at a time. With a transaction, they are those that are known to have existed after it.
+    pub fn list_each(
         &self,
-        number: u64,
+        after: Option<u64>,
         filter: Selection,
         privileges: Selection,
         source: SourceTraits,
-    ) -> Vec<KnownTable> {
-        let all = self
-            .tables
-            .keys()
-            .map(|name| (name, self.at(name, number).0));
-        let known = all.filter(|(_, definition)| definition.is_some());
-        self.select(known, filter, privileges, source)
-    }
-
-    fn select<'a>(
-        &self,
-        tables: impl Iterator<Item = (&'a Name, Option<&'a Definition>)>,
-        filter: Selection,
-        privileges: Selection,
-        source: SourceTraits,
-    ) -> Vec<KnownTable> {
+    ) -> impl Iterator<Item = KnownTable> + Send {
+        let mut tables: Vec<(&Name, Option<&Definition>)> = match after {
+            None => self.definitions().collect(),
+            Some(number) => {
+                let all = self
+                    .tables
+                    .keys()
+                    .map(|name| (name, self.at(name, number).0));
+                all.filter(|(_, definition)| definition.is_some()).collect()
+            }
+        };
         let [filter, mut privileges] =
             [filter, privileges].map(|one| one.for_source(source.folds_case));
         privileges.follow_renames(&self.renames, u64::MAX);
-        let selected = tables.filter(|((database, table), _)| {
+        tables.retain(|((database, table), _)| {
             !is_system_database(database)
                 && filter.wants(database, table)
                 && !filter.omits_service_table(&(database.clone(), table.clone()))
                 && privileges.permits(database, table)
         });
-        let tables = selected.map(|(name @ (database, table), known)| {
-            let definition =
-                known.map(|known| known.describe(|column| privileges.treatment(name, column)));
-            let columns = definition.iter().flat_map(|definition| &definition.columns);
-            KnownTable {
-                database: database.clone(),
-                table: table.clone(),
-                columns: columns.map(|column| column.name.clone()).collect(),
-                definition,
-                unlogged_cascades: !source.logs_cascades
-                    && known.is_some_and(Definition::has_cascade),
-            }
-        });
-        tables.collect()
+        tables
+            .into_iter()
+            .map(move |(name @ (database, table), known)| {
+                let definition =
+                    known.map(|known| known.describe(|column| privileges.treatment(name, column)));
+                let columns = definition.iter().flat_map(|definition| &definition.columns);
+                KnownTable {
+                    database: database.clone(),
+                    table: table.clone(),
+                    columns: columns.map(|column| column.name.clone()).collect(),
+                    definition,
+                    unlogged_cascades: !source.logs_cascades
+                        && known.is_some_and(Definition::has_cascade),
+                }
+            })
     }
 }
 

@@ -183,8 +183,8 @@ pub struct RecoverableRange {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct WantedFiles {
-    /// Return only this many of the newest files. The node then need not list all of a large archive,
-    /// except for 0, which only makes it do that.
+    /// Return only this many of the newest files. They come from the node's latest listing. Without it,
+    /// or with 0, the node first lists the whole archive.
     pub newest: Option<usize>,
 }
 

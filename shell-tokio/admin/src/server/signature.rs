@@ -20,6 +20,8 @@ use serde::de::DeserializeOwned;
 
 use kingbus_base::invalid::InvalidValue;
 use kingbus_platform::config::new_source::without_values;
+
+use super::streaming::JsonArray;
 use kingbus_platform::config::user_input::plain_types;
 
 /// Stands in for `schemars::JsonSchema` outside the test build.
@@ -97,6 +99,7 @@ impl<Q, B, R> Matches<Endpoint<Id, Q, B, R>> for Path<String> {}
 impl<P, Q, B, R> Matches<Endpoint<P, Q, B, R>> for Query<Q> {}
 impl<P, Q, B, R> Matches<Endpoint<P, Q, B, R>> for JsonBody<B> {}
 impl<P, Q, B, R> Matches<Endpoint<P, Q, B, R>> for Json<R> {}
+impl<P, Q, B, T> Matches<Endpoint<P, Q, B, Vec<T>>> for JsonArray<T> {}
 
 /// A parameter of a handler.
 pub(crate) trait Input {
@@ -177,6 +180,13 @@ impl<T: Documented + Serialize> Reply for Json<T> {
     fn describe(endpoint: &mut Description) {
         endpoint.media_type = "application/json";
         endpoint.response = Some(schemars::SchemaGenerator::subschema_for::<T>);
+    }
+}
+
+impl<T: Documented + Serialize> Reply for JsonArray<T> {
+    #[cfg(feature = "schema")]
+    fn describe(endpoint: &mut Description) {
+        Json::<Vec<T>>::describe(endpoint);
     }
 }
 

@@ -57,7 +57,7 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(3);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Maximum response size. The largest response is the list of all files.
-const ANSWER_BYTES_MAX: usize = 256 << 20;
+const ANSWER_BYTES_MAX: usize = 1 << 30;
 
 /// A name present in every certificate issued by the cluster's own CA.
 const ANY_NODE: &str = "localhost";
@@ -266,8 +266,15 @@ impl Client {
 
     /// Sends a request that may have to read the archive, and parses the response.
     pub(crate) fn get<R: DeserializeOwned>(&self, request: &Request<R>) -> Result<R, ClientError> {
-        let attempt = || self.read(self.request(request, Wait::AtMost(SEARCH_TIMEOUT))?);
-        self.with_leader(attempt)?.parse()
+        self.with_leader(|| {
+            let mut answer = self.request(request, Wait::AtMost(SEARCH_TIMEOUT))?;
+            let body = self.body(&mut answer)?;
+            // A long list takes many times its size as a `Value`.
+            match serde_json::from_slice(&body) {
+                Ok(parsed) if answer.status().is_success() => Ok(parsed),
+                Ok(_) | Err(_) => self.decode::<R>(&answer, &body)?.parse(),
+            }
+        })
     }
 
     /// Downloads a file, passing each block to `each` as it arrives.
@@ -335,14 +342,18 @@ impl Client {
     }
 
     fn read<R>(&self, mut answer: Response) -> Result<Json<R>, ClientError> {
-        let address = self.address.clone();
+        let body = self.body(&mut answer)?;
+        self.decode(&answer, &body)
+    }
+
+    fn body(&self, answer: &mut Response) -> Result<Vec<u8>, ClientError> {
         let invalid = |reason| ClientError::InvalidResponse {
             address: self.address.clone(),
             reason,
         };
         let broken = |error: Error| invalid(http_error::describe(&error));
         let mut body = Vec::new();
-        while let Some(chunk) = self.next_chunk(&mut answer).map_err(broken)? {
+        while let Some(chunk) = self.next_chunk(answer).map_err(broken)? {
             body.extend_from_slice(&chunk);
             if body.len() > ANSWER_BYTES_MAX {
                 return Err(invalid(format!(
@@ -350,8 +361,13 @@ impl Client {
                 )));
             }
         }
+        Ok(body)
+    }
+
+    fn decode<R>(&self, answer: &Response, body: &[u8]) -> Result<Json<R>, ClientError> {
+        let address = self.address.clone();
         let status = answer.status();
-        let value = match serde_json::from_str(&String::from_utf8_lossy(&body)) {
+        let value = match serde_json::from_str(&String::from_utf8_lossy(body)) {
             Ok(value) => value,
             Err(_) if status.is_server_error() => {
                 return Err(ClientError::ServerError { address, status });

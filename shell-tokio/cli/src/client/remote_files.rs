@@ -5,12 +5,15 @@ use std::io::Read;
 use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
-use kingbus_admin_api::binlog::{ArchivedFile, Binlog};
+use kingbus_admin_api::binlog::{ArchivedFile, Binlog, WantedFiles};
 use kingbus_admin_api::endpoints;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_source::number;
 
 use super::Client;
+
+/// How many purged files are requested at first in a search for the start of a roll-forward.
+const FIRST_REQUEST_FILES: usize = 8;
 
 /// One copy of a binlog file, on the node or in the archive.
 pub(crate) struct RemoteFile {
@@ -54,7 +57,11 @@ impl RemoteFile {
 
     /// Lists the archived files.
     pub(crate) fn archived(client: &Client) -> Result<Vec<RemoteFile>> {
-        let files = client.get(&endpoints::ARCHIVED_FILES.query(&Default::default()))?;
+        RemoteFile::newest_archived(client, None)
+    }
+
+    fn newest_archived(client: &Client, newest: Option<usize>) -> Result<Vec<RemoteFile>> {
+        let files = client.get(&endpoints::ARCHIVED_FILES.query(&WantedFiles { newest }))?;
         let all = files.into_iter().map(
             |ArchivedFile {
                  name,
@@ -82,14 +89,43 @@ impl RemoteFile {
 
     /// Lists the archived files that precede the node's own.
     pub(crate) fn older(client: &Client, own: &[RemoteFile]) -> Result<Vec<RemoteFile>> {
+        RemoteFile::older_after(client, own, &GtidSet::new())
+    }
+
+    /// The same, but it may leave out the oldest ones, whose transactions are all in `executed`.
+    pub(crate) fn older_after(
+        client: &Client,
+        own: &[RemoteFile],
+        executed: &GtidSet,
+    ) -> Result<Vec<RemoteFile>> {
         let Some(first) = own.first().filter(|first| !first.before.is_empty()) else {
             return Ok(Vec::new());
         };
-        let mut all = RemoteFile::archived(client)?;
+        let mut all = if executed.is_empty() {
+            RemoteFile::archived(client)?
+        } else {
+            RemoteFile::archived_back_to(client, own.len() + FIRST_REQUEST_FILES, executed)?
+        };
         all.retain(|file| {
             number(&file.name) < number(&first.name) && first.before.contains_set(&file.gtids)
         });
         Ok(all)
+    }
+
+    fn archived_back_to(
+        client: &Client,
+        mut count: usize,
+        executed: &GtidSet,
+    ) -> Result<Vec<RemoteFile>> {
+        // This makes the node list the storage.
+        RemoteFile::newest_archived(client, Some(0))?;
+        loop {
+            let files = RemoteFile::newest_archived(client, Some(count))?;
+            if files.len() < count || executed.contains_set(&files[0].before) {
+                return Ok(files);
+            }
+            count *= 4;
+        }
     }
 
     /// Downloads the file, passing each block to `each`. Errors include the file name.

@@ -68,7 +68,7 @@ fn measure(old: &mut Installation<'_>, directory: &Path, mut files: u64) {
         wait_archived(directory, files);
     };
     // The generated files have no summaries yet, as after an upgrade.
-    let last_block = files_before / 1_000 - 1;
+    let last_block = (files_before - files_before / STORED_ONE_IN).saturating_sub(1) / 1_000;
     old.measure("first_start", 1, |old| {
         old.cluster.nodes[0].start();
         rotate(old);

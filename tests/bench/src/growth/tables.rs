@@ -34,7 +34,7 @@ pub(crate) fn tenants(arguments: &Arguments, figures: &mut Results) {
             wait_archived(&scratch.path().join("archive"), file);
         });
         wide.measure_command("history", 5, &["history", "tenant_0.work_1", "1"]);
-        wide.measure_command("schema", 5, &["schema", "--tables=tenant_0.orders"]);
+        wide.measure_command("schema", 5, &["schema", "show"]);
 
         let updates =
             (0..tenants).map(|tenant| format!("UPDATE tenant_{tenant}.orders SET state = 2;"));

@@ -12,7 +12,7 @@ use axum::{Extension, Json};
 use kingbus_admin_api::binlog::{ArchiveStatus, ArchivedFile, RecoverableRange, WantedFiles};
 use kingbus_api::dump_errors::DumpError;
 use kingbus_api::refusal::{ErrorCode, Refusal};
-use kingbus_archive::{Interest, LogState, Recoverable, RetainedStart};
+use kingbus_archive::{LogState, Recoverable, RetainedStart};
 use kingbus_archive_storage::Download;
 use kingbus_mysql_port::local_dump::{Ended, LocalFile};
 use kingbus_platform::metrics::gauge::CountGuard;
@@ -24,7 +24,7 @@ use tracing::warn;
 use crate::server::connections::ConnectionSlot;
 use crate::server::errors::Failure;
 use crate::server::signature::FileContent;
-use crate::server::streaming::streaming_body;
+use crate::server::streaming::{JsonArray, streaming_body};
 use crate::{Port, error, refused};
 
 /// Maximum number of concurrent downloads.
@@ -91,42 +91,49 @@ pub(crate) async fn archived(
     port: Port,
     Extension(stay): Extension<ConnectionSlot>,
     query: Result<Query<WantedFiles>, QueryRejection>,
-) -> Result<Json<Vec<ArchivedFile>>, Response> {
+) -> Result<JsonArray<ArchivedFile>, Response> {
     stay.remove_deadline();
     let Query(WantedFiles { newest }) = query.map_err(Failure::from)?;
     let status = port.status().await?;
-    let interest = match newest {
-        None | Some(0) => Interest::All,
-        Some(_) => Interest::Recent,
+    let seen = match newest {
+        None | Some(0) => port.dumps.archive().list(&status).await,
+        Some(_) => port.dumps.archive().current(&status).await,
     };
-    let seen = port.dumps.archive().refresh(&status, interest).await;
-    let Some(seen) = seen.map_err(unavailable)? else {
-        return Ok(Json(Vec::new()));
-    };
-    let inventory = &seen.inventory;
-    let count = newest.unwrap_or(usize::MAX);
-    let mut files = Vec::new();
-    for entry in inventory.files().iter().rev() {
-        if files.len() >= count {
-            break;
+    let seen = seen.map_err(unavailable)?;
+    let (array, mut writer) = JsonArray::new();
+    port.tasks.spawn(async move {
+        let Some(seen) = seen else {
+            return writer.finish().await;
+        };
+        let inventory = &seen.inventory;
+        let gaps = inventory.gaps(Some(&RetainedStart::from(&*status)));
+        let mut gaps = BTreeMap::from_iter(gaps.into_iter().map(|gap| (gap.after, gap.missing)));
+        let older = newest.map_or(0, |newest| inventory.file_count().saturating_sub(newest));
+        for (entry, skipped) in inventory.after_files(older) {
+            let files = match seen.bucket.files_of(entry).await {
+                Ok(files) => files,
+                Err(error) => {
+                    warn!("the list of archived files was interrupted: {error}");
+                    return Ok(());
+                }
+            };
+            for file in &files[skipped..] {
+                let listed = ArchivedFile {
+                    name: file.name.clone(),
+                    bytes: file.bytes,
+                    sha256: file.sha256.clone(),
+                    last_commit: file.last_commit.clone(),
+                    before: file.before.to_set(),
+                    gtids: file.gtids.clone(),
+                    gap: gaps.remove(&file.name).unwrap_or_default(),
+                    corrupt: seen.contents.is_corrupt(&file.name),
+                };
+                writer.push(listed).await?;
+            }
         }
-        let own = seen.bucket.files_of(entry).await.map_err(unavailable)?;
-        files.extend(own.into_iter().rev());
-    }
-    files.truncate(count);
-    let gaps = inventory.gaps(Some(&RetainedStart::from(&*status)));
-    let mut gaps = BTreeMap::from_iter(gaps.into_iter().map(|gap| (gap.after, gap.missing)));
-    let all = files.into_iter().rev().map(|file| ArchivedFile {
-        name: file.name.clone(),
-        bytes: file.bytes,
-        sha256: file.sha256.clone(),
-        last_commit: file.last_commit.clone(),
-        before: file.before.to_set(),
-        gtids: file.gtids.clone(),
-        gap: gaps.remove(&file.name).unwrap_or_default(),
-        corrupt: seen.contents.is_corrupt(&file.name),
+        writer.finish().await
     });
-    Ok(Json(all.collect()))
+    Ok(array)
 }
 
 pub(crate) async fn archived_bytes(

@@ -1,5 +1,7 @@
 //! Serves the endpoints that show and manage the schema history.
 
+use std::sync::Arc;
+
 use axum::extract::Query;
 use axum::extract::rejection::QueryRejection;
 use axum::http::StatusCode;
@@ -10,9 +12,10 @@ use kingbus_admin_api::cdc::WantedTables;
 use kingbus_api::refusal::Refusal;
 use kingbus_api::schema::KnownTable;
 use kingbus_binlog::scn::Scn;
-use kingbus_schema::Selection;
+use kingbus_schema::{History, Selection, SourceTraits};
 use tracing::info;
 
+use crate::server::streaming::JsonArray;
 use crate::v1::cluster::operations::Started;
 use crate::{Port, error};
 
@@ -23,18 +26,33 @@ impl Port {
         filter: Selection,
         privileges: Selection,
     ) -> Result<Vec<KnownTable>, Response> {
-        let unavailable = |refusal: Refusal| error(StatusCode::SERVICE_UNAVAILABLE, &refusal.text);
-        let requests = self.node().await.map_err(unavailable)?;
-        let history = self.tracker.current(&requests).await.map_err(unavailable)?;
-        let text = "there is no schema history. `kingbus status` shows any missing GRANT; then run \
-            `kingbus schema snapshot`";
-        let history = history.ok_or_else(|| error(StatusCode::NOT_FOUND, text))?;
-        let source = self
-            .tracker
-            .source_traits(&requests)
-            .await
-            .map_err(unavailable)?;
+        let (history, source) = self.history_at(None).await?;
         Ok(history.list(filter, privileges, source))
+    }
+
+    /// Returns the current history, or one that covers a transaction. That is empty if there is none.
+    async fn history_at(
+        &self,
+        number: Option<u64>,
+    ) -> Result<(Arc<History>, SourceTraits), Response> {
+        let unavailable = |refusal: Refusal| error(StatusCode::SERVICE_UNAVAILABLE, &refusal.text);
+        let node = self.node().await.map_err(unavailable)?;
+        let history = if let Some(number) = number {
+            let found = self
+                .tracker
+                .for_consumer(&node, |file| file.scn.number() >= number);
+            let found = found.await.map_err(unavailable)?;
+            found
+                .filter(|history| history.until >= number)
+                .unwrap_or_default()
+        } else {
+            let text = "there is no schema history. `kingbus status` shows any missing GRANT; then run \
+                `kingbus schema snapshot`";
+            let current = self.tracker.current(&node).await.map_err(unavailable)?;
+            current.ok_or_else(|| error(StatusCode::NOT_FOUND, text))?
+        };
+        let source = self.tracker.source_traits(&node).await;
+        Ok((history, source.map_err(unavailable)?))
     }
 }
 
@@ -42,7 +60,7 @@ pub(crate) async fn get(
     port: Port,
     privileges: Option<Extension<Selection>>,
     asked: Result<Query<WantedTables>, QueryRejection>,
-) -> Result<Json<Vec<KnownTable>>, Response> {
+) -> Result<JsonArray<KnownTable>, Response> {
     let wrong = |text: String| error(StatusCode::BAD_REQUEST, &text);
     let Query(asked) = asked.map_err(|rejection| wrong(rejection.body_text()))?;
     let filter = asked.tables.unwrap_or_default().parse();
@@ -50,30 +68,16 @@ pub(crate) async fn get(
     let privileges = privileges
         .map(|privileges| privileges.0)
         .unwrap_or_default();
-    Ok(Json(match asked.scn {
-        Some(scn) => tables_at(&port, Scn(scn), filter, privileges)
-            .await
-            .map_err(|refusal| error(StatusCode::SERVICE_UNAVAILABLE, &refusal.text))?,
-        None => port.tables(filter, privileges).await?,
-    }))
-}
-
-async fn tables_at(
-    port: &Port,
-    scn: Scn,
-    filter: Selection,
-    privileges: Selection,
-) -> Result<Vec<KnownTable>, Refusal> {
-    let (node, number) = (port.node().await?, scn.number());
-    let source = port.tracker.source_traits(&node).await?;
-    let history = port
-        .tracker
-        .for_consumer(&node, |file| file.scn.number() >= number)
-        .await?;
-    let covering = history.filter(|history| history.until >= number);
-    Ok(covering.map_or_else(Vec::new, |history| {
-        history.list_at(number, filter, privileges, source)
-    }))
+    let number = asked.scn.map(|scn| Scn(scn).number());
+    let (history, source) = port.history_at(number).await?;
+    let (array, mut writer) = JsonArray::new();
+    port.tasks.spawn(async move {
+        for table in history.list_each(number, filter, privileges, source) {
+            writer.push(table).await?;
+        }
+        writer.finish().await
+    });
+    Ok(array)
 }
 
 pub(crate) async fn read(port: Port) -> Result<Started, Response> {

@@ -61,7 +61,8 @@ pub(crate) async fn describe(
     }
     let risks = risks::assess((&config, &selection), &evidence);
     let history = evidence.history.as_ref();
-    let known = history.map(|history| history.list(selection.clone(), selection, evidence.source));
+    let known = history
+        .map(|history| history.list_each(None, selection.clone(), selection, evidence.source));
     let names = known
         .into_iter()
         .flatten()

@@ -39,7 +39,7 @@ pub(super) fn files_after(client: &Client, executed: &GtidSet) -> Result<Vec<Rem
         .first()
         .is_some_and(|first| !executed.contains_set(&first.before))
     {
-        files.splice(..0, RemoteFile::older(client, &files)?);
+        files.splice(..0, RemoteFile::older_after(client, &files, executed)?);
     }
     files.retain(|file| !executed.contains_set(&file.gtids));
     Ok(files)
