@@ -94,13 +94,20 @@ impl ListingSchedule {
                 return Extent::all();
             }
         };
-        // With one more digit, the numbers in between do not share the prefix.
-        if from.len() != log.current_file.len() {
+        let pairs = from.chars().zip(log.current_file.chars());
+        let newest =
+            String::from_iter(pairs.map_while(|(one, other)| (one == other).then_some(one)));
+        // The files in between need not share it, since a number can gain a digit and a source has its own
+        // base name.
+        let mut later = files
+            .iter()
+            .rev()
+            .take_while(|file| number(&file.name) >= number(&from));
+        if from.len() != log.current_file.len() || later.any(|file| !file.name.starts_with(&newest))
+        {
             return Extent::all();
         }
-        let pairs = from.chars().zip(log.current_file.chars());
-        let newest = pairs.map_while(|(one, other)| (one == other).then_some(one));
-        let mut prefixes = vec![newest.collect(), format!("{}.", first.name)];
+        let mut prefixes = vec![newest, format!("{}.", first.name)];
         prefixes.extend(OTHER_PREFIXES.map(str::to_owned));
         Extent::Prefixes(prefixes)
     }

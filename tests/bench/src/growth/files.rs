@@ -67,8 +67,8 @@ fn measure(old: &mut Installation<'_>, directory: &Path, mut files: u64) {
         files += 1;
         wait_archived(directory, files);
     };
-    // The generated files have no summaries yet, as after an upgrade.
-    let last_block = (files_before - files_before / STORED_ONE_IN).saturating_sub(1) / 1_000;
+    // The generated files have no summaries yet, as after an upgrade. Those of the stored ones have.
+    let last_block = ((files_before - files_before / STORED_ONE_IN) / 1_000).saturating_sub(1);
     old.measure("first_start", 1, |old| {
         old.cluster.nodes[0].start();
         rotate(old);

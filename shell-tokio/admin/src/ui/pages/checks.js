@@ -9,8 +9,8 @@ import { capitalize, count } from '../format.js';
 /** @type {Record<string, import('../cluster.js').State>} */
 const VERDICTS = { ok: ['ok', 'OK'], warning: ['warning', 'Warning'], failed: ['critical', 'Failed'] };
 
-/** The checks wait for servers that do not answer. */
-const TIMEOUT_MS = 60_000;
+/** The checks wait for servers that do not answer, and list the whole archive. */
+const TIMEOUT_MS = 600_000;
 
 /** @returns {import('../main.js').Page} */
 export function checksPage() {
