@@ -19,6 +19,8 @@ const FIRST_SCAN_BYTES_MAX: u64 = 1 << 30;
 #[derive(Debug, Default)]
 pub struct Tracker {
     cached: Option<(Index, Arc<History>)>,
+    /// What this node is storing, which it then need not decode.
+    expected: Option<(Vec<u8>, Arc<History>)>,
 }
 
 /// The origin of the current history.
@@ -44,6 +46,19 @@ impl Tracker {
             (Some((_, history)), _) => Lookup::Cached(Draft::stored(history.clone())),
             (None, Some(_)) => Lookup::Load,
             (None, None) => Lookup::Missing,
+        }
+    }
+
+    /// Takes the current history and its encoding, before that is stored again.
+    pub fn expect(&mut self, bytes: &[u8], history: Arc<History>) {
+        self.expected = History::is_lossless(bytes).then(|| (bytes.to_vec(), history));
+    }
+
+    /// Returns the history of an entry.
+    pub fn decode(&mut self, bytes: &[u8]) -> Option<Arc<History>> {
+        match self.expected.take() {
+            Some((expected, history)) if expected == bytes => Some(history),
+            Some(_) | None => History::decode(bytes).map(Arc::new),
         }
     }
 
@@ -99,6 +114,8 @@ impl Draft {
 
 #[cfg(test)]
 mod tests {
+    use kingbus_base::version::Version;
+
     use super::*;
 
     fn history(until: u64) -> Arc<History> {
@@ -123,6 +140,19 @@ mod tests {
         };
         assert_eq!(tracker.lookup(Some(Index(7)), None), Lookup::Cached(exact));
         assert_eq!(tracker.lookup(Some(Index(9)), None), Lookup::Load);
+    }
+
+    #[test]
+    fn own_history_is_not_decoded_unless_its_form_loses_something() {
+        for (version, is_reused) in [(7, true), (6, false)] {
+            let encoded = |until| history(until).encode(Version(version)).expect("small");
+            let (mut tracker, own) = (Tracker::default(), history(5));
+            tracker.expect(&encoded(5), own.clone());
+            let decoded = tracker.decode(&encoded(5)).expect("valid");
+            assert_eq!(Arc::ptr_eq(&decoded, &own), is_reused);
+            tracker.expect(&encoded(5), own);
+            assert_eq!(tracker.decode(&encoded(6)).expect("valid").until, 6);
+        }
     }
 
     #[test]

@@ -102,6 +102,11 @@ impl History {
         (HistoryV1::from(self), &self.coverage)
     }
 
+    /// Whether decoding gives back all of the history.
+    pub(crate) fn is_lossless(bytes: &[u8]) -> bool {
+        bytes.first() == Some(&POOLED)
+    }
+
     /// Decodes any form.
     pub fn decode(bytes: &[u8]) -> Option<History> {
         let (form, packed) = bytes.split_first()?;

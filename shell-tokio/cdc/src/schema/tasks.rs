@@ -85,7 +85,7 @@ impl SchemaTracker {
         let before = status(node).await?;
         match self.current(node).await? {
             Some(history) => {
-                self.write(node, &history, &before, schemas.kept.map(|kept| kept.entry))
+                self.write_again(node, history, &before, schemas.kept.map(|kept| kept.entry))
                     .await
             }
             // It was lost to a purge, and the next read replaces it.

@@ -16,7 +16,9 @@ use kingbus_log::state::catalog::Command;
 use kingbus_log::state::schemas::{NewSchemas, Schemas};
 use kingbus_mysql_port::local_dump::{LocalDumps, Piece};
 use kingbus_platform::secret::Keys;
-use kingbus_schema::{Draft, History, Lookup, SnapshotError, SourceTraits, Tracker, Update};
+use kingbus_schema::{
+    Draft, EncodedTables, History, Lookup, SnapshotError, SourceTraits, Tracker, Update,
+};
 use kingbus_store::node::handle::{NODE_UNRESPONSIVE, NodeHandle};
 use tokio::sync::Mutex;
 use tracing::warn;
@@ -26,6 +28,7 @@ pub struct SchemaTracker {
     dumps: LocalDumps,
     pub(crate) keys: Keys,
     tracker: Mutex<Tracker>,
+    tables: Mutex<EncodedTables>,
     /// Held from fetching the history until its successor is stored.
     pub(crate) writing: Mutex<()>,
     /// The size of the history that this node last tried to store, as a share of the limit.
@@ -41,6 +44,7 @@ impl SchemaTracker {
             writing: Mutex::default(),
             stored_percent: AtomicUsize::default(),
             tracker: Mutex::default(),
+            tables: Mutex::default(),
         }
     }
 
@@ -68,7 +72,7 @@ impl SchemaTracker {
             kept,
         ) {
             (Lookup::Missing, _) | (_, None) => return Ok(None),
-            (Lookup::Load, Some(kept)) => (self.load(&spans).await?, kept.entry),
+            (Lookup::Load, Some(kept)) => (self.load(&spans, &mut tracker).await?, kept.entry),
             (Lookup::Cached(draft), Some(kept)) => (draft, kept.entry),
         };
         let history = self.catch_up(requests, draft).await?;
@@ -117,7 +121,7 @@ impl SchemaTracker {
         Ok(current)
     }
 
-    async fn load(&self, spans: &[Span]) -> Result<Draft, Refusal> {
+    async fn load(&self, spans: &[Span], tracker: &mut Tracker) -> Result<Draft, Refusal> {
         let read = async {
             let mut bytes = Vec::new();
             for span in spans {
@@ -126,13 +130,13 @@ impl SchemaTracker {
                     _ => return None,
                 }
             }
-            History::decode(&bytes)
+            tracker.decode(&bytes)
         };
         let history = read.await;
         let history = history.ok_or_else(|| {
             Refusal::unavailable("this node cannot read the schema history. Use another node")
         })?;
-        Ok(Draft::stored(Arc::new(history)))
+        Ok(Draft::stored(history))
     }
 
     pub(crate) async fn catch_up(
@@ -171,7 +175,27 @@ impl SchemaTracker {
         Ok(catch_up.finish())
     }
 
-    /// Stores the history, which must cover everything applied as of `status`.
+    /// Encodes the current history. That takes little time unless a table has changed.
+    pub async fn encode(&self, history: &History, version: Version) -> Option<Vec<u8>> {
+        history.encode_reusing(version, &mut *self.tables.lock().await)
+    }
+
+    /// Stores the current history again, so that the binlog before it can be purged.
+    pub(crate) async fn write_again(
+        &self,
+        requests: &NodeHandle,
+        history: Arc<History>,
+        status: &Status,
+        replaces: Option<Index>,
+    ) -> Result<(), SnapshotError> {
+        let bytes = self.encode(&history, Version(status.cluster_version)).await;
+        if let Some(bytes) = &bytes {
+            self.tracker.lock().await.expect(bytes, history);
+        }
+        self.store(requests, bytes, status, replaces).await
+    }
+
+    /// Stores a new history, which must cover everything applied as of `status`.
     pub(crate) async fn write(
         &self,
         requests: &NodeHandle,
@@ -179,8 +203,19 @@ impl SchemaTracker {
         status: &Status,
         replaces: Option<Index>,
     ) -> Result<(), SnapshotError> {
+        *self.tables.lock().await = EncodedTables::default();
+        let bytes = history.encode(Version(status.cluster_version));
+        self.store(requests, bytes, status, replaces).await
+    }
+
+    async fn store(
+        &self,
+        requests: &NodeHandle,
+        bytes: Option<Vec<u8>>,
+        status: &Status,
+        replaces: Option<Index>,
+    ) -> Result<(), SnapshotError> {
         let version = Version(status.cluster_version);
-        let bytes = history.encode(version);
         let percent =
             (bytes.as_ref()).map_or(100, |bytes| 100 * bytes.len() / History::bytes_max(version));
         self.stored_percent.store(percent, Ordering::Relaxed);

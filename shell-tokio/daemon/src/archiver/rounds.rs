@@ -16,7 +16,6 @@ use kingbus_binlog::scn::Scn;
 use kingbus_node::io::ListedFile;
 use kingbus_platform::os;
 use kingbus_platform::secret::archive_key::Key;
-use kingbus_schema::EncodedTables;
 use object_store::PutMode;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
@@ -39,7 +38,6 @@ pub(super) struct Rounds {
     archiver: Archiver,
     other_writer: OtherWriter,
     open_file: OpenFile,
-    tables: EncodedTables,
     /// The objects that were written or deleted since the last listing.
     touched: Vec<ObjectName>,
     /// The full listing after which the summaries were last updated.
@@ -56,7 +54,6 @@ impl Rounds {
             archiver: Archiver::default(),
             other_writer: OtherWriter::default(),
             open_file: OpenFile::default(),
-            tables: EncodedTables::default(),
             touched: Vec::new(),
             summarized: None,
             bucket: None,
@@ -293,9 +290,8 @@ impl Rounds {
     ) -> Result<(), ArchiverError> {
         let version = Version(self.shared.node.current_status().await?.cluster_version);
         let history = match self.shared.schemas.current(&self.shared.node).await {
-            Ok(history) => {
-                history.and_then(|history| history.encode_reusing(version, &mut self.tables))
-            }
+            Ok(Some(history)) => self.shared.schemas.encode(&history, version).await,
+            Ok(None) => None,
             Err(text) if self.archiver.requires_schemas() => {
                 return Err(files.failed(&file, text.into()));
             }
