@@ -17,6 +17,7 @@ use super::location::{self, Remote, RequestKind};
 use super::read_failures::ReadFailures;
 use super::retries::RetryingStore;
 use crate::ObjectFault;
+use crate::summaries::Expansions;
 
 /// Storage errors are truncated, because they can be whole web pages.
 const ERROR_CHARS_MAX: usize = 300;
@@ -34,6 +35,7 @@ pub struct Bucket {
     variables: Arc<Variables>,
     lacks_conditional_put: Arc<AtomicBool>,
     pub(crate) failures: Arc<ReadFailures>,
+    pub(crate) expansions: Arc<Expansions>,
     /// Whether its requests wait out an outage.
     pub(crate) is_retrying: bool,
 }
@@ -63,6 +65,7 @@ impl Bucket {
             variables: Arc::new(variables),
             lacks_conditional_put: Arc::default(),
             failures,
+            expansions: Arc::default(),
             is_retrying: false,
         })
     }

@@ -1,7 +1,8 @@
 //! Reads and writes the summaries that stand for a thousand files each.
 
+use std::collections::VecDeque;
 use std::io::{self, BufRead, BufReader, Read, Write};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use kingbus_archive::{Inventory, Manifest, ManifestRead, ObjectKind, ObjectName, Summary};
@@ -11,10 +12,16 @@ use object_store::{ObjectStoreExt, PutMode};
 use tracing::info;
 
 use crate::manifests::{FETCHES_MAX, parse, read};
-use crate::{ArchiveError, Bucket, Listing, ObjectFault};
+use crate::{ArchiveError, Bucket, Listing, ObjectFault, locked};
 
 /// A thousand manifests with GTID sets of 5,000 servers.
 const COPY_BYTES_MAX: u64 = 256 << 20;
+
+/// A change stream asks again after each file, so the files of this many summaries are kept.
+const EXPANSIONS_MAX: usize = 4;
+
+/// The summaries that were last used, with their files. The latest is first.
+pub(crate) type Expansions = Mutex<VecDeque<(ObjectName, Vec<Arc<Manifest>>)>>;
 
 impl Listing {
     /// Returns the inventory, with summaries replaced by their files until `find` returns none.
@@ -49,6 +56,27 @@ impl Bucket {
         let Some(summary) = &entry.summary else {
             return Ok(vec![entry.clone()]);
         };
+        let name = entry.object();
+        let known = locked(&self.expansions)
+            .iter()
+            .find(|(one, _)| *one == name)
+            .cloned();
+        let files = match known {
+            Some((_, files)) => files,
+            None => self.read_files(entry, summary).await?,
+        };
+        let mut expansions = locked(&self.expansions);
+        expansions.retain(|(one, _)| *one != name);
+        expansions.push_front((name, files.clone()));
+        expansions.truncate(EXPANSIONS_MAX);
+        Ok(files)
+    }
+
+    async fn read_files(
+        &self,
+        entry: &Manifest,
+        summary: &Arc<Summary>,
+    ) -> Result<Vec<Arc<Manifest>>, ArchiveError> {
         let copy = copy_of(entry, summary);
         if let Some(files) = self.read_copy(&copy, summary.clone()).await {
             return Ok(files);

@@ -94,6 +94,7 @@ fn slow_summarized_files_are_served_without_their_manifests() {
     let source = Server::start(&scratch, "source", &[]);
     source.run(&[
         "RESET BINARY LOGS AND GTIDS TO 895",
+        "GRANT REFERENCES ON *.* TO repl",
         "CREATE DATABASE shop",
         "CREATE TABLE shop.t (id INT PRIMARY KEY AUTO_INCREMENT, b LONGBLOB)",
     ]);
@@ -117,6 +118,8 @@ fn slow_summarized_files_are_served_without_their_manifests() {
     let time = files[50]["last_commit"].as_str().expect("a time");
     let gtid = format!("{}:40", source.uuid());
     let answers = |node: &Node| {
+        let tables = node.call("GET", "/v1/schema?scn=60", "").body;
+        assert!(tables.contains("\"table\":\"t\""), "{tables}");
         let positions = [&gtid, "scn:60", time, "binlog.000950:4", "earliest"];
         let found = positions.map(|position| done(node, &["find", position]));
         let queries = [
@@ -174,6 +177,10 @@ fn slow_summarized_files_are_served_without_their_manifests() {
 
     replace(&text);
     fs::write(summary("manifests").expect("written"), "corrupt").expect("written");
+    cluster.nodes[0].stop();
+    cluster.nodes[0].start();
+    let node = &cluster.nodes[0];
+    wait_recoverable(node, &source);
     assert_eq!(answers(node), before);
 
     fs::remove_file(directory.join("binlog.000930.zst")).expect("removed");

@@ -377,7 +377,10 @@ impl BackupState<'_> {
             BackupState::Usable => return None,
             BackupState::Corrupt(corruption) => corruption.to_string(),
             BackupState::Gap(missing) => {
-                format!("the binlog of {:.200} is missing", missing.to_string())
+                format!(
+                    "the binlog of {:.200} is missing or has a gap",
+                    missing.to_string()
+                )
             }
             BackupState::Unrelated => "it has transactions that this cluster does not".to_owned(),
         })

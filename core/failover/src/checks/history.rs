@@ -62,7 +62,8 @@ impl Checker<'_> {
         let gone = missing.intersection(&topology.view.applied.purged);
         if !gone.is_empty() {
             let text = format!(
-                "Is missing {}, which kingbus has purged. {remedy}",
+                "Is missing {}, which kingbus has purged. If it is catching up from the archive, wait. \
+                 {remedy}",
                 gtids(&gone)
             );
             self.checks.forbid(CheckCode::PurgedGtids, text);
