@@ -5,8 +5,6 @@
 use kingbus_base::types::{Index, TICK_MS, Tick};
 use serde::Serialize;
 
-use crate::config::REPLICA_DRAINED_BYTES;
-
 /// Commits are delayed if an entry has waited this long to be applied.
 const DELAY_MS_MIN: u64 = 250;
 
@@ -22,8 +20,6 @@ const INGEST_MULTIPLE: u64 = 2;
 /// Each also gets this much. A chunk then takes at most 8 s, which no replica mistakes for a lost connection.
 const READER_BYTES_S_MIN: u64 = 128 << 10;
 
-const WINDOW_TICKS: u64 = 16;
-
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct Pacing {
     /// An entry that has not been applied, and since when this node has had it.
@@ -32,28 +28,6 @@ pub(crate) struct Pacing {
     active: Option<Tick>,
     delayed_until: Tick,
     log_bytes: u64,
-}
-
-/// How much a reader that is catching up may have in flight: what it has lately taken in about 160 ms. On a
-/// narrow link, more would only keep the link busy long after the pacing has begun.
-#[derive(Debug, Default, Serialize)]
-pub(crate) struct Window {
-    recent_bytes: u64,
-}
-
-impl Window {
-    pub(super) fn drained(&mut self, bytes: u64) {
-        self.recent_bytes = self.recent_bytes.saturating_add(bytes);
-    }
-
-    pub(super) fn tick(&mut self) {
-        self.recent_bytes -= self.recent_bytes.div_ceil(WINDOW_TICKS);
-    }
-
-    /// It includes the bytes that a connection has written, but not yet reported.
-    pub(super) fn bytes(&self) -> u64 {
-        self.recent_bytes.saturating_add(REPLICA_DRAINED_BYTES)
-    }
 }
 
 /// A node's progress at one tick.
@@ -123,18 +97,6 @@ mod tests {
                 .is_some()
         }));
         Some((*paced.first()?, *paced.last()?))
-    }
-
-    #[test]
-    fn window_follows_the_rate_of_a_reader() {
-        let mut window = Window::default();
-        for (tick_bytes, expected_kib) in [(1 << 20, 15_872), (10 << 10, 662), (0, 512)] {
-            for _ in 0..500 {
-                window.drained(tick_bytes);
-                window.tick();
-            }
-            assert_eq!((window.bytes() + 512) >> 10, expected_kib);
-        }
     }
 
     #[test]

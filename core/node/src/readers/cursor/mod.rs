@@ -37,7 +37,6 @@ use self::sent_gtids::Sent;
 pub(crate) use self::start_position::FIRST_POSITION;
 use self::start_position::Start;
 pub(crate) use self::usage::CursorUsage;
-use super::pacing::{BACKLOG_MS_MIN, Window};
 use crate::config::{CONTACT_LOST_MS, CURSOR_SKIPPED_ROWS_MAX, REPLICA_CREDIT_BYTES};
 use crate::consensus::{Consensus, RaftLog};
 use crate::ingest::Ingest;
@@ -164,7 +163,6 @@ pub(crate) struct Cursor {
     credit: i64,
     /// The bytes that it may still send, while it is [paced](super::pacing).
     allowance: Option<i64>,
-    window: Window,
     in_flight: InFlight,
     /// The GTIDs sent in this dump, if it started from a GTID set.
     sent: Option<Sent>,
@@ -218,7 +216,6 @@ impl Cursor {
             table: None,
             credit: REPLICA_CREDIT_BYTES as i64,
             allowance: None,
-            window: Window::default(),
             in_flight: InFlight::default(),
             sent: Some(Sent::default()),
             has_more: false,
@@ -325,7 +322,6 @@ impl Cursor {
 
     pub(crate) fn drained(&mut self, bytes: u64) {
         self.credit = (self.credit + bytes as i64).min(REPLICA_CREDIT_BYTES as i64);
-        self.window.drained(bytes);
         self.in_flight.drained(bytes);
     }
 
@@ -336,11 +332,6 @@ impl Cursor {
         // What is in flight keeps the link busy, so nothing is saved up until half of that has drained.
         let bytes_max = (self.credit - REPLICA_CREDIT_BYTES as i64 / 2).max(0);
         self.allowance = added.map(|bytes| bytes.min(bytes_max));
-    }
-
-    fn is_window_full(&self, view: &View<'_>) -> bool {
-        let has_backlog = self.caught_up_at.after_ms(BACKLOG_MS_MIN) <= view.now;
-        has_backlog && self.credit.abs_diff(REPLICA_CREDIT_BYTES as i64) > self.window.bytes()
     }
 
     /// Advances as far as the credit and the loaded data allow.
@@ -360,7 +351,6 @@ impl Cursor {
     /// heartbeat is sent while a disk read is pending, so that a replica times out and tries
     /// another node if the read never completes.
     pub(crate) fn tick(&mut self, view: &View<'_>, effects: &mut Vec<CursorEffect>) {
-        self.window.tick();
         self.caught_up = self.at_end(view);
         if self.caught_up {
             self.caught_up_at = view.now;
@@ -391,7 +381,7 @@ impl Cursor {
         if self.next > view.visible() {
             return self.end_step(view, effects);
         }
-        if self.allowance.is_some_and(|bytes| bytes <= 0) || self.is_window_full(view) {
+        if self.allowance.is_some_and(|bytes| bytes <= 0) {
             return Step::Wait;
         }
         if self.skipped_rows == CURSOR_SKIPPED_ROWS_MAX {
