@@ -20,9 +20,9 @@ use serde::de::DeserializeOwned;
 
 use kingbus_base::invalid::InvalidValue;
 use kingbus_platform::config::new_source::without_values;
+use kingbus_platform::config::user_input::plain_types;
 
 use super::streaming::JsonArray;
-use kingbus_platform::config::user_input::plain_types;
 
 /// Stands in for `schemars::JsonSchema` outside the test build.
 #[cfg(not(feature = "schema"))]

@@ -1,7 +1,6 @@
 //! Locates a position for a request, and reads the files that a search by time asks for.
 
 use std::sync::Arc;
-
 use std::time::Duration;
 
 use kingbus_api::completeness::Completeness;
