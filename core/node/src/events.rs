@@ -16,7 +16,7 @@ use kingbus_log::state::applied::Applied;
 use kingbus_log::state::consumers::ARCHIVE;
 use serde::Serialize;
 
-use crate::io::{DiskInput, Effect, Input, SourceInput};
+use crate::io::{DiskInput, Effect, Input, PacedReaders, SourceInput};
 
 /// Interval at which the whole state is compared, and the minimum interval of [`Event::Applied`].
 const OBSERVE_TICKS: u64 = 20 / TICK_MS;
@@ -58,8 +58,8 @@ pub enum Event {
     Purged(String),
     /// The archive's position in the Raft log changed, or was removed.
     ArchivePosition(Option<Scn>),
-    /// Whether the readers of a backlog are now slowed down, because commits are delayed.
-    ReadersPaced(bool),
+    /// The readers of a backlog that are slowed down, or `None` unless commits are delayed.
+    ReadersPaced(Option<PacedReaders>),
     /// This node is the leader and should rewrite the schema history.
     SchemaHistoryDue,
     /// A command for the schema history was applied. Emitted before any later binlog is served.

@@ -1,11 +1,14 @@
 //! Tests how a cluster tells slow, congested and stuck links apart.
 
-use kingbus_base::types::{Epoch, Index, NodeId};
+use kingbus_api::dump::DumpRequest;
+use kingbus_base::types::{Epoch, Index, NodeId, ReplicaId};
 use kingbus_fixtures::binlog::UUID;
 use kingbus_log::chunk::Part;
 use kingbus_log::state::catalog::Start;
 use kingbus_node::envelope::Envelope;
-use kingbus_node::io::{AdminInput, Input, PeerInput, SourceEffect, SourceInput};
+use kingbus_node::io::{
+    AdminInput, Event, Input, PeerInput, ReplicaInput, SourceEffect, SourceInput,
+};
 use kingbus_node::links::{BulkOrder, LinkState};
 
 use crate::slow_leader_disk::Following;
@@ -218,4 +221,48 @@ fn queueing_is_not_taken_for_distance_to_the_source() {
     let mut following = Following::new();
     following.send(Part::First, 1, LONG_BYTES);
     assert!(!looks_for_a_closer_node(following, LinkState::default()));
+}
+
+#[test]
+fn backlog_readers_of_all_nodes_are_paced_while_an_append_is_in_transit() {
+    let mut following = Following::new();
+    let (leader, follower) = following.cluster.roles();
+    for gno in 1..=8 {
+        following.commit(gno, 1_000_000);
+    }
+    // It never takes what it is sent.
+    let replica = ReplicaId(7);
+    for id in [leader, follower] {
+        let request = DumpRequest::from_file("reader", "binlog.000001");
+        let dump = ReplicaInput::Dump { replica, request };
+        following.cluster.tell(id, Input::Replica(dump));
+    }
+    following.cluster.wait(3_000);
+    let rates = |cluster: &Cluster| {
+        [leader, follower].map(|id| {
+            let mut events = cluster.machines[&id].events.iter().rev();
+            events.find_map(|event| match event {
+                Event::ReadersPaced(paced) => paced.as_ref()?.bytes_s_of(replica),
+                _ => None,
+            })
+        })
+    };
+    assert_eq!(rates(&following.cluster), [None, None]);
+
+    following.cluster.held_from = Some(leader);
+    following.commit(9, LONG_BYTES);
+    let cluster = &mut following.cluster;
+    cluster.wait(500);
+    assert_eq!(rates(cluster), [Some(128 << 10); 2]);
+
+    cluster.held_from = None;
+    for envelope in std::mem::take(&mut cluster.held) {
+        cluster.tell(envelope.to.0, Input::Peer(PeerInput::Message(envelope)));
+    }
+    cluster.wait(3_000);
+    for id in [leader, follower] {
+        let mut events = cluster.machines[&id].events.iter();
+        let last = events.rfind(|event| matches!(event, Event::ReadersPaced(_)));
+        assert_eq!(last, Some(&Event::ReadersPaced(None)));
+    }
 }

@@ -276,6 +276,9 @@ impl Driver {
                 if event == Event::ServerConfigured {
                     self.outlets.requests.host.logins.end_pauses();
                 }
+                if let Event::ReadersPaced(paced) = &event {
+                    self.outlets.replicas.pace(paced.as_ref());
+                }
                 self.outlets.requests.journal.observe(&event);
                 self.outlets.requests.events.publish(&event);
             }

@@ -18,7 +18,7 @@ use kingbus_server::Session;
 use kingbus_store::disk::Cache;
 use tokio::io::AsyncWriteExt;
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
-use tokio::sync::{Mutex, MutexGuard, oneshot};
+use tokio::sync::{Mutex, MutexGuard, oneshot, watch};
 use tokio::time::timeout;
 
 use super::outbox::{HOLD_MAX, Outbox};
@@ -47,6 +47,15 @@ pub(crate) struct ClientWriter {
     /// Whether the node's thread may send. It must not after the client's thread has failed, since
     /// events or the end of one may be missing.
     pub(crate) lent: bool,
+    pub(crate) rate: Rate,
+}
+
+/// The bytes per second that a socket may send, while the node paces its client.
+pub(crate) type Rate = watch::Receiver<Option<u64>>;
+
+/// Returns the rate of a client that has no dump.
+pub(crate) fn unlimited() -> Rate {
+    watch::channel(None).1
 }
 
 /// The node's end of the effect channel to a client with a dump.
@@ -59,6 +68,8 @@ pub(crate) struct EffectSender {
     direct: Option<(Arc<Mutex<ClientWriter>>, Arc<Cache>)>,
     /// Receives the next effect instead of the client, if that effect is a refusal.
     pub(crate) refusals: Option<oneshot::Sender<ReplicaEffect>>,
+    /// Bypasses the queue, which a client on a saturated link takes seconds to get through.
+    pub(crate) rate: watch::Sender<Option<u64>>,
 }
 
 /// The client thread's end of the effect channel.
@@ -84,6 +95,7 @@ pub(crate) fn way(
         waiting: waiting.clone(),
         direct,
         refusals: None,
+        rate: watch::Sender::new(None),
     };
     (way, EffectReceiver { queue, waiting })
 }
@@ -157,9 +169,11 @@ impl ClientWriter {
             }
             // Stalled clients must not accumulate the pool's large buffers.
             self.out.shrink();
-            let writing = self.out.write_some(&mut self.stream, &[]);
-            let written = timeout(WRITE_TIMEOUT, writing).await;
-            written.map_err(|_| silent())??;
+            match timeout(WRITE_TIMEOUT, self.write_when_ready()).await {
+                Ok(written) => written?,
+                Err(_) if self.rate.borrow().is_some() => {}
+                Err(_) => return Err(silent()),
+            }
         }
         if self.stream.is_encrypted() {
             // TLS may still have data buffered for the socket.
@@ -167,6 +181,22 @@ impl ClientWriter {
             flushed.map_err(|_| silent())??;
         }
         Ok(())
+    }
+
+    /// Waits until the socket accepts something, and follows changes of the rate meanwhile.
+    async fn write_when_ready(&mut self) -> io::Result<()> {
+        loop {
+            tokio::select! {
+                biased;
+                Ok(()) = self.rate.changed() => self.apply_rate()?,
+                written = self.out.write_some(&mut self.stream, &[]) => return written.map(drop),
+            }
+        }
+    }
+
+    /// Gives the socket the current rate.
+    pub(crate) fn apply_rate(&mut self) -> io::Result<()> {
+        self.stream.limit_send_rate(*self.rate.borrow_and_update())
     }
 
     /// Compresses the buffered packets, if the client uses compression.
@@ -267,6 +297,7 @@ pub(crate) mod tests {
                 block: None,
                 drained: 0,
                 lent: true,
+                rate: unlimited(),
             }));
             let (way, effects) = way(Some((line.clone(), cache.clone())));
             Client {
@@ -476,6 +507,29 @@ pub(crate) mod tests {
             client.way.carry_out(fourth);
             assert_eq!(client.got(48).await, packet(1, 43), "{why}");
         }
+    }
+
+    #[tokio::test]
+    async fn rate_applies_to_what_is_already_queued() {
+        let mut client = Client::new().await;
+        let mut line = client.line.lock().await;
+        line.rate = client.way.rate.subscribe();
+        let len = 64 << 20;
+        line.out.push(&vec![0; len]);
+        let mut writing = pin!(line.write());
+        assert!(timeout(10 * HOLD_MAX, &mut writing).await.is_err());
+
+        client.way.rate.send_replace(Some(1 << 20));
+        assert!(timeout(HOLD_MAX, &mut writing).await.is_err());
+        let mut bytes = vec![0; len];
+        let mut both = pin!(async { tokio::join!(writing, client.socket.read_exact(&mut bytes)) });
+        assert!(timeout(Duration::from_secs(1), &mut both).await.is_err());
+
+        client.way.rate.send_replace(None);
+        let (written, read) = timeout(Duration::from_secs(30), both)
+            .await
+            .expect("in time");
+        assert_eq!((written.is_ok(), read.ok()), (true, Some(len)));
     }
 
     #[tokio::test]

@@ -27,7 +27,7 @@ use std::time::Duration;
 use kingbus_archive_storage::Archive;
 use kingbus_base::budget::Budget;
 use kingbus_base::types::ReplicaId;
-use kingbus_node::io::{ReplicaEffect, Serving};
+use kingbus_node::io::{PacedReaders, ReplicaEffect, Serving};
 use kingbus_platform::lobby::{Lobby, Ticket};
 use kingbus_platform::metrics::counters::CLIENTS;
 use kingbus_platform::metrics::gauge::CountGuard;
@@ -85,6 +85,15 @@ impl Registry {
                 (Some(diverted), ReplicaEffect::Refuse { .. }) => drop(diverted.send(effect)),
                 _ => way.carry_out(effect),
             }
+        }
+    }
+
+    /// Tells each client's connection the rate at which its socket may send.
+    pub fn pace(&self, paced: Option<&PacedReaders>) {
+        for (replica, way) in self.dumps().iter() {
+            let bytes_s = paced.and_then(|paced| paced.bytes_s_of(*replica));
+            way.rate
+                .send_if_modified(|rate| std::mem::replace(rate, bytes_s) != bytes_s);
         }
     }
 

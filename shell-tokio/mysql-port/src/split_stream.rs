@@ -119,11 +119,18 @@ impl ToClient {
 
     /// Limits the unsent data that the kernel queues to about `bytes`.
     pub(crate) fn limit_send_queue(&self, bytes: u32) -> io::Result<()> {
+        self.set_option(|socket| os::limit_send_queue(socket, bytes))
+    }
+
+    /// Limits the rate at which the kernel sends, also what it has already queued.
+    pub(crate) fn limit_send_rate(&self, bytes_s: Option<u64>) -> io::Result<()> {
+        self.set_option(|socket| os::limit_send_rate(socket, bytes_s))
+    }
+
+    fn set_option(&self, set: impl Fn(&OwnedWriteHalf) -> io::Result<()>) -> io::Result<()> {
         match self {
-            ToClient::Plain(stream) => os::limit_send_queue(stream, bytes),
-            ToClient::Encrypted(shared) => {
-                os::limit_send_queue(lock(shared).get_ref().0.writer(), bytes)
-            }
+            ToClient::Plain(stream) => set(stream),
+            ToClient::Encrypted(shared) => set(lock(shared).get_ref().0.writer()),
             ToClient::Gone => Ok(()),
         }
     }

@@ -53,7 +53,7 @@ impl Consensus {
 
 impl Replication {
     /// Returns the durable index that a leader last announced.
-    pub(super) fn leader_durable(&self) -> Index {
+    pub(crate) fn leader_durable(&self) -> Index {
         self.notice.durable
     }
 

@@ -31,6 +31,7 @@ pub use self::spare::{SpareId, SpareOrder, SpareReport, Takeover};
 use crate::consensus::envelope::Envelope;
 pub use crate::events::Event;
 use crate::links::LinkState;
+pub use crate::readers::pacing::PacedReaders;
 
 /// An input from the shell to the node.
 #[derive(Clone, Debug, Serialize, Deserialize)]

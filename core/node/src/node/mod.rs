@@ -29,6 +29,7 @@ use crate::maintenance::Maintenance;
 use crate::members::Membership;
 use crate::peers::Peers;
 use crate::readers::Readers;
+use crate::readers::pacing::Progress;
 use crate::retention::Retention;
 use crate::retention::purge::Purge;
 use crate::state::{Effects, NodeState};
@@ -212,8 +213,8 @@ impl Node {
         // Sampled once per tick, not per message: every envelope carries it to the leader.
         self.peers.set_own_needs(self.readers.replicas.needs());
         self.replication_handler().report_pending_term();
-        let has_saturated_link = self.replication.links().is_any_saturated();
-        self.dump_handler().tick(has_saturated_link);
+        let progress = Progress::of(&self.state, &self.consensus, &self.replication);
+        self.dump_handler().tick(progress);
         if self.state.now.0.is_multiple_of(URGENT_PROBE_TICKS)
             && self.readers.replicas.is_any_ahead()
         {

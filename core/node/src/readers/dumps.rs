@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use kingbus_api::dump::{DumpRequest, ReaderKind};
 use kingbus_api::dump_errors::{DumpError, FATAL_ERROR_READING_BINLOG, purged_text};
 use kingbus_base::injected::{Bug, injected};
-use kingbus_base::types::{Index, ReplicaId, Span};
+use kingbus_base::types::{Index, ReplicaId, Span, TICK_MS};
 use serde::Serialize;
 
 use super::cursor::{Cursor, CursorEffect, CursorUsage, View};
 use super::freshness::Freshness;
-use super::pacing::{self, BACKLOG_MS_MIN, Pacing, Progress};
+use super::pacing::{BACKLOG_MS_MIN, PacedReaders, Pacing, Progress};
 use crate::consensus::Consensus;
 use crate::disk_reads::Reads;
 use crate::ingest::Ingest;
@@ -23,7 +23,7 @@ use crate::state::{Effects, NodeState};
 pub(crate) struct Replicas {
     pub(super) cursors: BTreeMap<ReplicaId, Cursor>,
     pacing: Pacing,
-    is_paced: bool,
+    paced: Option<PacedReaders>,
 }
 
 impl Replicas {
@@ -231,8 +231,9 @@ impl DumpHandler<'_> {
         }
     }
 
-    pub(crate) fn tick(&mut self, has_saturated_link: bool) {
-        self.pace(has_saturated_link);
+    pub(crate) fn tick(&mut self, progress: Progress) {
+        let bytes_s = self.replicas.pacing.tick(progress);
+        self.pace(bytes_s);
         let mut effects = Vec::new();
         let mut cursors = std::mem::take(&mut self.replicas.cursors);
         for (replica, cursor) in &mut cursors {
@@ -242,36 +243,28 @@ impl DumpHandler<'_> {
         self.replicas.cursors = cursors;
     }
 
-    fn pace(&mut self, has_saturated_link: bool) {
-        let (now, applied) = (self.node.now, &self.node.applied);
-        let bytes = self.replicas.pacing.tick(Progress {
-            now,
-            last: self.consensus.log().last(),
-            applied: applied.index,
-            log_bytes: applied.log_bytes,
-            has_saturated_link,
-        });
+    fn pace(&mut self, bytes_s: Option<u64>) {
         // Without a quorum or during a failover, commits wait for something else, perhaps for a reader.
-        let is_failing_over = applied.catalog.failover_state.intents.operation.is_some();
-        let bytes = bytes.filter(|_| self.freshness.serves() && !is_failing_over);
-        if std::mem::replace(&mut self.replicas.is_paced, bytes.is_some()) != bytes.is_some() {
-            self.out
-                .push_back(Effect::Event(Event::ReadersPaced(bytes.is_some())));
-        } else if bytes.is_none() {
+        let intents = &self.node.applied.catalog.failover_state.intents;
+        let bytes_s = bytes_s.filter(|_| self.freshness.serves() && intents.operation.is_none());
+        if bytes_s.is_none() && self.replicas.paced.is_none() {
             return;
         }
-        let has_backlog = |cursor: &Cursor| {
-            cursor.request.reader != ReaderKind::Background
-                && cursor.caught_up_at.after_ms(BACKLOG_MS_MIN) <= now
-        };
         let cursors = &mut self.replicas.cursors;
-        let readers = cursors
-            .values()
-            .filter(|cursor| has_backlog(cursor))
-            .count();
-        let share = bytes.map(|bytes| pacing::share(bytes, readers));
-        for cursor in cursors.values_mut() {
-            cursor.allow(share.filter(|_| has_backlog(cursor)));
+        let with_backlog = cursors.iter().filter(|(_, cursor)| {
+            cursor.request.reader != ReaderKind::Background
+                && cursor.caught_up_at.after_ms(BACKLOG_MS_MIN) <= self.node.now
+        });
+        let with_backlog = with_backlog.map(|(replica, _)| *replica);
+        let paced = bytes_s.map(|bytes_s| PacedReaders::sharing(bytes_s, with_backlog.collect()));
+        for (replica, cursor) in cursors {
+            let bytes_s = paced.as_ref().and_then(|paced| paced.bytes_s_of(*replica));
+            cursor.allow(bytes_s.map(|bytes_s| bytes_s * TICK_MS / 1_000));
+        }
+        if self.replicas.paced != paced {
+            self.replicas.paced.clone_from(&paced);
+            self.out
+                .push_back(Effect::Event(Event::ReadersPaced(paced)));
         }
     }
 

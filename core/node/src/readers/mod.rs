@@ -6,7 +6,7 @@ mod dump_status;
 pub(crate) mod dumps;
 pub(crate) mod freshness;
 pub(crate) mod listing;
-mod pacing;
+pub(crate) mod pacing;
 pub(crate) mod search;
 
 use serde::Serialize;

@@ -2,8 +2,11 @@
 //! and the CPU. Together they still get more than is ingested, so a single one catches up even if the delay
 //! lasts.
 
-use kingbus_base::types::{Index, TICK_MS, Tick};
+use kingbus_base::types::{Index, ReplicaId, Tick};
 use serde::Serialize;
+
+use crate::consensus::{Consensus, Replication};
+use crate::state::NodeState;
 
 /// Commits are delayed if an entry has waited this long to be applied.
 const DELAY_MS_MIN: u64 = 250;
@@ -20,36 +23,68 @@ const INGEST_MULTIPLE: u64 = 2;
 /// Each also gets this much. A chunk then takes at most 8 s, which no replica mistakes for a lost connection.
 const READER_BYTES_S_MIN: u64 = 128 << 10;
 
+/// The readers that are slowed down. The node limits what it gives them, and the shell what their
+/// sockets send, since megabytes may already be queued for each.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct PacedReaders {
+    /// In ascending order.
+    pub replicas: Vec<ReplicaId>,
+    /// The rate of each.
+    pub bytes_s: u64,
+}
+
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct Pacing {
-    /// An entry that has not been applied, and since when this node has had it.
+    /// An entry that has not been applied, and since when this node has known of it.
     awaited: Option<(Index, Tick)>,
     /// When an entry last arrived or was applied.
     active: Option<Tick>,
     delayed_until: Tick,
     log_bytes: u64,
+    /// When the current second started, and the log's bytes then.
+    second: (Tick, u64),
+    /// The bytes ingested in the previous second.
+    ingest_bytes_s: u64,
 }
 
 /// A node's progress at one tick.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Progress {
-    pub(super) now: Tick,
-    pub(super) last: Index,
-    pub(super) applied: Index,
+pub(crate) struct Progress {
+    now: Tick,
+    /// The last entry that it has, or that the leader has announced.
+    last: Index,
+    applied: Index,
     /// The bytes of all applied entries.
-    pub(super) log_bytes: u64,
-    /// A follower sees only this of the entries that are still on their way.
-    pub(super) has_saturated_link: bool,
+    log_bytes: u64,
+    /// Only this shows that binlog may be waiting on its way from the source.
+    has_saturated_link: bool,
+}
+
+impl Progress {
+    pub(crate) fn of(
+        node: &NodeState,
+        consensus: &Consensus,
+        replication: &Replication,
+    ) -> Progress {
+        Progress {
+            now: node.now,
+            last: consensus.log().last().max(replication.leader_durable()),
+            applied: node.applied.index,
+            log_bytes: node.applied.log_bytes,
+            has_saturated_link: replication.links().is_any_saturated(),
+        }
+    }
 }
 
 impl Pacing {
-    /// Returns the bytes that the paced readers share at this tick, or `None` unless commits are delayed.
+    /// Returns the bytes per second that the paced readers share, or `None` unless commits are delayed.
     pub(super) fn tick(&mut self, progress: Progress) -> Option<u64> {
         let Progress {
             now, last, applied, ..
         } = progress;
         let ingested = progress.log_bytes.saturating_sub(self.log_bytes);
         self.log_bytes = progress.log_bytes;
+        self.measure(now);
         self.awaited
             .take_if(|(entry, _)| *entry <= applied || *entry > last);
         if last > applied {
@@ -65,13 +100,30 @@ impl Pacing {
         if is_overdue || is_active && progress.has_saturated_link {
             self.delayed_until = now.after_ms(HOLD_MS);
         }
-        (now < self.delayed_until).then(|| ingested.saturating_mul(INGEST_MULTIPLE))
+        (now < self.delayed_until).then(|| self.ingest_bytes_s.saturating_mul(INGEST_MULTIPLE))
+    }
+
+    fn measure(&mut self, now: Tick) {
+        let (since, log_bytes) = self.second;
+        if since.after_ms(1_000) <= now {
+            self.ingest_bytes_s = self.log_bytes.saturating_sub(log_bytes);
+            self.second = (now, self.log_bytes);
+        }
     }
 }
 
-/// Returns what each of some paced readers may be sent at one tick.
-pub(super) fn share(bytes: u64, readers: usize) -> u64 {
-    bytes / readers.max(1) as u64 + READER_BYTES_S_MIN * TICK_MS / 1_000
+impl PacedReaders {
+    /// Divides a rate among these readers.
+    pub(super) fn sharing(bytes_s: u64, replicas: Vec<ReplicaId>) -> PacedReaders {
+        let bytes_s = bytes_s / replicas.len().max(1) as u64 + READER_BYTES_S_MIN;
+        PacedReaders { replicas, bytes_s }
+    }
+
+    /// Returns a reader's rate, if it is paced.
+    pub fn bytes_s_of(&self, replica: ReplicaId) -> Option<u64> {
+        let is_paced = self.replicas.binary_search(&replica).is_ok();
+        is_paced.then_some(self.bytes_s)
+    }
 }
 
 #[cfg(test)]
@@ -93,7 +145,7 @@ mod tests {
             };
             pacing
                 .tick(progress)
-                .inspect(|bytes| assert!([0, 2_000].contains(bytes)))
+                .inspect(|bytes| assert!(*bytes <= 200_000))
                 .is_some()
         }));
         Some((*paced.first()?, *paced.last()?))

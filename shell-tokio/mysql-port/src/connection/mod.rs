@@ -92,6 +92,7 @@ struct Dump {
     feed: Feed,
     client: String,
     effects: EffectReceiver,
+    rate: client_writer::Rate,
     reader: Reader,
     /// Whether there were at most `FEW` dumps when this one started.
     one_of_few: bool,
@@ -122,6 +123,7 @@ impl From<io::Error> for CloseReason {
 enum Event {
     Read(io::Result<usize>),
     Effect(ReplicaEffect),
+    RateChanged,
     ServingEnded(String),
     QueryServerChanged,
     Idle,
@@ -155,6 +157,7 @@ impl<'a> Connection<'a> {
             block: None,
             drained: 0,
             lent: false,
+            rate: client_writer::unlimited(),
         };
         Connection {
             port,
@@ -183,6 +186,8 @@ impl<'a> Connection<'a> {
         // Shut down cleanly, so that the last write arrives even if the client has sent unread
         // data.
         let mut line = self.line.lock().await;
+        // Nothing could lift a limit later.
+        let _ = line.stream.limit_send_rate(None);
         let _ = timeout(CLOSE_TIMEOUT, line.stream.shutdown()).await;
         match &self.dump {
             Some(dump) => self
@@ -234,6 +239,7 @@ impl<'a> Connection<'a> {
                     }
                 }
                 Event::Effect(effect) => self.effects(&mut held, effect).await?,
+                Event::RateChanged => held.apply_rate()?,
                 Event::ServingEnded(text) => {
                     return Err(CloseReason(format!("this node stopped serving: {text}")));
                 }
@@ -285,6 +291,7 @@ impl<'a> Connection<'a> {
         tokio::select! {
             biased;
             read = self.stream.read(input) => Event::Read(read),
+            Ok(()) = dump.rate.changed() => Event::RateChanged,
             effect = dump.effects.next() => match effect {
                 Some(effect) => Event::Effect(effect),
                 None => Event::ServingEnded("it is shutting down".to_owned()),
@@ -363,6 +370,7 @@ impl<'a> Connection<'a> {
             let at_once = clients <= DIRECT_SEND_CLIENTS_MAX && line.block.is_none();
             let direct = at_once.then(|| (self.line.clone(), reader.cache().clone()));
             let (way, effects) = client_writer::way(direct);
+            line.rate = way.rate.subscribe();
             dumps.insert(id, way);
             (clients, effects)
         };
@@ -391,6 +399,7 @@ impl<'a> Connection<'a> {
             ),
             client,
             effects,
+            rate: line.rate.clone(),
             reader: reader.of_client(id.0),
             one_of_few: clients <= FEW,
             has_all: false,

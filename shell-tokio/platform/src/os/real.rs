@@ -224,6 +224,29 @@ pub fn limit_send_queue(stream: &OwnedWriteHalf, bytes: u32) -> io::Result<()> {
     socket2::SockRef::from(stream.as_ref()).set_tcp_notsent_lowat(bytes)
 }
 
+/// Limits the rate at which the kernel sends on a connection, or lifts the limit.
+#[allow(unsafe_code, reason = "no safe library has SO_MAX_PACING_RATE")]
+pub fn limit_send_rate(stream: &OwnedWriteHalf, bytes_s: Option<u64>) -> io::Result<()> {
+    let socket = std::os::fd::AsRawFd::as_raw_fd(stream.as_ref());
+    let rate = bytes_s.and_then(|rate| u32::try_from(rate).ok());
+    let rate = rate.unwrap_or(u32::MAX);
+    // SAFETY: the kernel reads one integer of the given size.
+    let result = unsafe {
+        libc::setsockopt(
+            socket,
+            libc::SOL_SOCKET,
+            libc::SO_MAX_PACING_RATE,
+            (&raw const rate).cast(),
+            size_of::<u32>() as libc::socklen_t,
+        )
+    };
+    if result == 0 {
+        Ok(())
+    } else {
+        Err(io::Error::last_os_error())
+    }
+}
+
 /// Moves a connection accepted on another thread to this thread's runtime.
 pub fn adopt(stream: TcpStream) -> io::Result<TcpStream> {
     TcpStream::from_std(stream.into_std()?)

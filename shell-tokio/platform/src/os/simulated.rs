@@ -234,6 +234,11 @@ pub fn limit_send_queue(_stream: &OwnedWriteHalf, _bytes: u32) -> io::Result<()>
     Ok(())
 }
 
+/// Does nothing, for the same reason.
+pub fn limit_send_rate(_stream: &OwnedWriteHalf, _bytes_s: Option<u64>) -> io::Result<()> {
+    Ok(())
+}
+
 /// Returns the stream unchanged, because all hosts share one thread.
 pub fn adopt(stream: TcpStream) -> io::Result<TcpStream> {
     Ok(stream)

@@ -23,9 +23,7 @@ pub fn write(event: &Event) {
             }
             None => info!("node {node} is {role} in term {term}, with no leader"),
         },
-        Event::ReadersPaced(is_paced) => {
-            tracing::debug!(is_paced, "the pacing of readers has changed")
-        }
+        Event::ReadersPaced(paced) => tracing::debug!(?paced, "the pacing of readers has changed"),
         Event::Serving => info!("serving replicas"),
         Event::NotServing(because) => warn!("not serving replicas: {because}"),
         Event::ClusterMismatch(text) | Event::IdentityMismatch(text) => warn!("{text}"),

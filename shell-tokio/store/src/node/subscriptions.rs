@@ -43,8 +43,9 @@ impl Subscriptions {
             self.is_caught_up
                 .store(matches!(event, Event::CaughtUp), Ordering::Release);
         }
-        if let Event::ReadersPaced(is_paced) = event {
-            self.are_readers_paced.store(*is_paced, Ordering::Relaxed);
+        if let Event::ReadersPaced(paced) = event {
+            self.are_readers_paced
+                .store(paced.is_some(), Ordering::Relaxed);
         }
         if let Event::SchemaHistoryChanged = event {
             self.schema_changes.fetch_add(1, Ordering::Release);
