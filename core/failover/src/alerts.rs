@@ -78,7 +78,7 @@ impl Reconciler {
                 .replicas
                 .iter()
                 .filter(|one| !is_source_itself(topology, &source, one))
-                .filter_map(|one| id_conflict(view, one));
+                .filter_map(|one| id_conflict(topology, one));
             all.extend(conflicts.take(CONFLICTS_MAX));
         }
         all.extend(readiness::mismatches(topology));
@@ -227,8 +227,11 @@ fn is_source_itself(topology: Topology<'_>, source: &Server, replica: &Replica) 
 
 /// A direct connection would fail. This one is not refused, because `replicate-same-server-id` makes it
 /// work, and only the replica knows whether it has that option.
-fn id_conflict(view: &View<'_>, replica: &Replica) -> Option<Condition> {
-    let (Replica { client, .. }, (server_id, uuid)) = (replica, view.source_ids?);
+fn id_conflict(topology: Topology<'_>, replica: &Replica) -> Option<Condition> {
+    let client = &replica.client;
+    // This node's last connection may precede a change of the source.
+    let ids = topology.view.source_ids;
+    let (server_id, uuid) = ids.filter(|(_, uuid)| Some(*uuid) == topology.source_uuid())?;
     let text = if replica.server_id == server_id {
         format!(
             "Replica {client} has the source's server_id {server_id}, so it discards the source's \
