@@ -183,21 +183,18 @@ impl Connection {
     }
 
     async fn attempt(&mut self, identity: &Identity, definition: &SourceDefinition) -> CloseReason {
-        let session = session(self.epoch, identity, definition);
-        match (session, connect(&self.address).await) {
-            (Err(over), _) | (Ok(_), Err(over)) => over,
-            (Ok(session), Ok(stream)) => {
-                let mut wire = SourceStream {
-                    stream: Stream::Plain(stream),
-                    definition,
-                    keys: &identity.keys,
-                };
-                match self.run_session(session, &mut wire, identity).await {
-                    Ok(never) => match never {},
-                    Err(over) => over,
-                }
-            }
-        }
+        let attempt = async {
+            let stream = connect(&self.address).await?;
+            let session = session(self.epoch, identity, definition, &stream)?;
+            let mut wire = SourceStream {
+                stream: Stream::Plain(stream),
+                definition,
+                keys: &identity.keys,
+            };
+            self.run_session(session, &mut wire, identity).await
+        };
+        let Err(over) = attempt.await;
+        over
     }
 
     async fn run_session(

@@ -220,8 +220,9 @@ fn session(
     epoch: Epoch,
     identity: &Identity,
     definition: &SourceDefinition,
+    stream: &TcpStream,
 ) -> Result<Session, CloseReason> {
-    Ok(Session::new(settings(identity, definition)?, epoch))
+    Ok(Session::new(settings(identity, definition, stream)?, epoch))
 }
 
 fn lost(error: impl ToString) -> CloseReason {
@@ -232,7 +233,12 @@ async fn connect(address: &str) -> Result<TcpStream, CloseReason> {
     kingbus_sql_client::connect(address).await.map_err(lost)
 }
 
-fn settings(identity: &Identity, definition: &SourceDefinition) -> Result<Settings, CloseReason> {
+fn settings(
+    identity: &Identity,
+    definition: &SourceDefinition,
+    stream: &TcpStream,
+) -> Result<Settings, CloseReason> {
+    let local = stream.local_addr().map_err(lost)?.ip();
     let config = identity
         .config
         .as_ref()
@@ -241,9 +247,8 @@ fn settings(identity: &Identity, definition: &SourceDefinition) -> Result<Settin
     Ok(Settings {
         server_id: identity.server_id,
         uuid: identity.server_uuid,
-        report_host: replicas
-            .and_then(|own| own.report_host.clone())
-            .unwrap_or_default(),
+        // Orchestrator stops reading SHOW REPLICAS at a row without a host.
+        report_host: replicas.map_or_else(|| local.to_string(), |own| own.host_from(local)),
         port: replicas
             .and_then(|own| own.report_port)
             .unwrap_or(identity.port),

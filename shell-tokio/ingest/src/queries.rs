@@ -133,13 +133,13 @@ async fn ask_once(
     definition: &SourceDefinition,
     then: FollowUp,
 ) -> Result<SourceFacts, CloseReason> {
-    // Only a test of the connection has an identity of its own to register with.
-    let mut session = match identity.config {
-        Some(_) => Session::for_queries(settings(identity, definition)?),
-        None => session(epoch, identity, definition)?,
-    };
     let address = format!("{}:{}", definition.host, definition.port);
     let stream = connect(&address).await?;
+    // Only a test of the connection has an identity of its own to register with.
+    let mut session = match identity.config {
+        Some(_) => Session::for_queries(settings(identity, definition, &stream)?),
+        None => session(epoch, identity, definition, &stream)?,
+    };
     let mut wire = SourceStream {
         stream: Stream::Plain(stream),
         definition,

@@ -138,10 +138,10 @@ impl Runner {
         &self,
         definition: SourceDefinition,
     ) -> Result<(Session, Stream, Uuid), CloseReason> {
-        let mut session = Session::spare(settings(&self.identity, &definition)?);
-        let address = format!("{}:{}", definition.host, definition.port);
+        let stream = connect(&format!("{}:{}", definition.host, definition.port)).await?;
+        let mut session = Session::spare(settings(&self.identity, &definition, &stream)?);
         let mut wire = SourceStream {
-            stream: Stream::Plain(connect(&address).await?),
+            stream: Stream::Plain(stream),
             definition: &definition,
             keys: &self.identity.keys,
         };

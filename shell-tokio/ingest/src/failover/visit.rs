@@ -1,6 +1,6 @@
 //! Carries the statements of one reconciler visit to a MySQL server, and the replies back.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::time::Duration;
 
 use kingbus_api::streams::login_name;
@@ -101,22 +101,11 @@ async fn converse(
     }
 }
 
-/// Returns how the server reaches this node: at `report_host`, or at the address that the MySQL port is
-/// bound to, or else at the one from which this connection comes.
+/// Returns how the server reaches this node.
 fn store_account(config: &Config, password: &Secret, port: u16, local: IpAddr) -> StoreAccount {
     let replicas = &config.replicas;
-    let bound = replicas
-        .listen
-        .parse()
-        .ok()
-        .map(|address: SocketAddr| address.ip());
     StoreAccount {
-        host: replicas.report_host.clone().unwrap_or_else(|| {
-            bound
-                .filter(|ip| !ip.is_unspecified())
-                .unwrap_or(local)
-                .to_string()
-        }),
+        host: replicas.host_from(local),
         port,
         compression: replicas.required_compression(),
         user: login_name(&replicas.user, config.stream_name()),

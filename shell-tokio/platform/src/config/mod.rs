@@ -18,7 +18,7 @@ pub mod units;
 pub mod user_input;
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use kingbus_api::input::position::{Position, parse_gtids};
@@ -135,6 +135,14 @@ pub struct Replicas {
 }
 
 impl Replicas {
+    /// Returns the host at which a server reaches this node, given the local address of a connection to it.
+    pub fn host_from(&self, local: IpAddr) -> String {
+        let bound = self.listen.parse().ok();
+        let bound = bound.map(|address: SocketAddr| address.ip());
+        let ip = bound.filter(|ip| !ip.is_unspecified()).unwrap_or(local);
+        self.report_host.clone().unwrap_or_else(|| ip.to_string())
+    }
+
     /// Returns the algorithms to configure on a replica, if it must use one.
     pub fn required_compression(&self) -> Option<String> {
         (!self.compression.has(Algorithm::Uncompressed)).then(|| self.compression.to_string())

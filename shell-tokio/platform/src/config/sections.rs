@@ -186,7 +186,7 @@ pub(super) struct ReplicasSection {
     pub(super) listen: String,
     /// Host name or IP address of this node in the source's `SHOW REPLICAS`, like MySQL's
     /// `report_host`. A change applies to the next connection to the source.
-    /// Default: the value of `KINGBUS_REPORT_HOST`, or none
+    /// Default: the value of `KINGBUS_REPORT_HOST`, or this node's IP address
     pub(super) report_host: Option<String>,
     /// Port of this node in the source's `SHOW REPLICAS`, like MySQL's `report_port`.
     /// Default: the port of `listen`
