@@ -222,6 +222,8 @@ kinds! {
     CdcUnsafe: Cluster,
     /// The schema history has reached 80% of one of its limits.
     SchemaHistoryFilling: Cluster,
+    /// A certificate that kingbus needs to log in to a server expires within 30 days.
+    CertificateExpiring: Cluster,
 }
 
 impl Kind {

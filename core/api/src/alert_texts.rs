@@ -194,6 +194,14 @@ impl Kind {
                 "If the server was rebuilt or replaced, run `kingbus source accept-ca`. If it sends no CA, \
                  configure one with --ssl-ca.",
             ),
+            Kind::CertificateExpiring => (
+                "certificate-expiring",
+                Warning,
+                "Once it has expired, kingbus cannot log in there. The next reconnection to the source then \
+                 blocks semi-sync commits, and a candidate cannot be promoted.",
+                "Renew the server's certificate, and run `ALTER INSTANCE RELOAD TLS` there, or `FLUSH SSL` on \
+                 MariaDB. Replace a stored one with `kingbus source set` or `kingbus candidates add`.",
+            ),
             Kind::InsecureConfig => (
                 "insecure-config",
                 Warning,

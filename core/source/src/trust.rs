@@ -93,6 +93,9 @@ pub struct Known {
     offered: Option<CaKey>,
     /// What was wrong with its certificate at the latest login.
     problem: Option<String>,
+    /// Which certificate was about to expire at the latest handshake.
+    #[serde(skip)]
+    expiry: Option<String>,
 }
 
 /// What a process has learned about a stream's servers.
@@ -101,6 +104,8 @@ pub struct CaReport {
     /// The keys that the log should record.
     pub unrecorded: Vec<(Server, CaKey)>,
     pub problems: Vec<(Server, String)>,
+    /// The certificates whose expiry will soon keep kingbus from logging in.
+    pub expiries: Vec<(Server, String)>,
 }
 
 impl KnownServers {
@@ -197,6 +202,11 @@ impl KnownServers {
         }
     }
 
+    pub fn set_expiry(&mut self, server: &Server, expiry: Option<String>) {
+        self.entries(server)
+            .for_each(|known| known.expiry.clone_from(&expiry));
+    }
+
     pub fn report(&self, stream: StreamId) -> CaReport {
         let mut report = CaReport::default();
         for (server, known) in self.0.get(&stream).into_iter().flatten() {
@@ -205,6 +215,9 @@ impl KnownServers {
             }
             if let Some(text) = &known.problem {
                 report.problems.push((server.clone(), text.clone()));
+            }
+            if let Some(text) = &known.expiry {
+                report.expiries.push((server.clone(), text.clone()));
             }
         }
         report

@@ -5,10 +5,10 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use kingbus_log::state::catalog::SourceDefinition;
-use kingbus_platform::os::TcpStream;
+use kingbus_platform::os::{self, TcpStream};
 use kingbus_platform::secret::Keys;
-use kingbus_platform::tls::{self, Stream, TlsError};
-use kingbus_source::trust::{KnownServers, Trust};
+use kingbus_platform::tls::{self, Stream, TlsError, Validity};
+use kingbus_source::trust::{Issuer, KnownServers, Trust};
 
 static KNOWN: Mutex<KnownServers> = Mutex::new(KnownServers::EMPTY);
 
@@ -23,5 +23,13 @@ pub async fn encrypt(
     keys: &Keys,
 ) -> Result<(Stream, Trust), TlsError> {
     let (stream, issuer) = tls::encrypt(stream, &server.host, &server.encryption, keys).await?;
-    Ok((stream, lock().judge(&server.server(), issuer)))
+    let verified = match issuer {
+        Issuer::Verified => stream.peer_certificates(),
+        Issuer::SelfSigned(_) | Issuer::Unknown => &[],
+    };
+    let validities = Validity::of_login(&server.encryption, verified);
+    let mut warnings = validities.iter().map(|one| one.warning(os::unix_time()));
+    let mut known = lock();
+    known.set_expiry(&server.server(), warnings.find_map(|warning| warning));
+    Ok((stream, known.judge(&server.server(), issuer)))
 }

@@ -141,3 +141,49 @@ fn replicas_and_clients_verify_a_node_with_the_cluster_ca() {
         error.is_empty().then_some(())
     });
 }
+
+#[test]
+fn slow_expiring_certificate_of_the_source_raises_an_alert_until_it_is_renewed() {
+    let scratch = Scratch::new("tls-expiry");
+    let directory = scratch.directory("certificates");
+    let openssl = |arguments: &str| {
+        let mut command = std::process::Command::new("openssl");
+        let ended = command
+            .args(arguments.split(' '))
+            .current_dir(&directory)
+            .output();
+        assert!(ended.expect("openssl runs").status.success(), "{arguments}");
+    };
+    let request = "req -x509 -nodes -newkey rsa:2048";
+    openssl(&format!(
+        "{request} -days 900 -subj /CN=ca -keyout ca.key -out ca.pem"
+    ));
+    let issue = |days: u32| {
+        openssl(&format!(
+            "{request} -days {days} -subj /CN=db -CA ca.pem -CAkey ca.key -keyout cert.key -out cert.pem \
+             -addext basicConstraints=CA:FALSE"
+        ))
+    };
+    issue(5);
+    let flags = [("ca", "ca.pem"), ("cert", "cert.pem"), ("key", "cert.key")]
+        .map(|(option, file)| format!("--ssl-{option}={}", directory.join(file).display()));
+    let versions = Versions::all(V8_0).source_min(V8_0);
+    let source = versions.start_source(&scratch, &flags.each_ref().map(String::as_str));
+    let cluster = Cluster::start(&scratch, 1);
+    let ca = std::fs::read_to_string(directory.join("ca.pem")).expect("a CA");
+    cluster.put_source(&json!({
+        "host": "127.0.0.1", "port": source.port(), "user": REPL, "password": REPL, "ssl_ca": ca,
+    }));
+    let node = &cluster.nodes[0];
+    node.wait_output(&["status"], "its certificate expires on");
+
+    issue(90);
+    source.run(&["ALTER INSTANCE RELOAD TLS"]);
+    wait::until("the alert clears", || {
+        let alerts = node.alerts()?;
+        (alerts
+            .iter()
+            .all(|(name, _)| name != "certificate-expiring"))
+        .then_some(())
+    });
+}

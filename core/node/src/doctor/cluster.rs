@@ -248,5 +248,8 @@ pub(super) fn check_node(report: &mut Report, settings: &NodeSettings) {
     for warning in &settings.certificate_warnings {
         report.warn("certificates", warning, "");
     }
-    report.otherwise_ok("certificates", "No configured certificate expires soon.");
+    report.otherwise_ok(
+        "certificates",
+        "No certificate in the configuration expires soon.",
+    );
 }

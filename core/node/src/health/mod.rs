@@ -78,6 +78,7 @@ pub(crate) struct Health {
     /// The archiver's latest report on the backups.
     pub(crate) backup_alerts: Vec<(Kind, String)>,
     pub(crate) certificate_problems: Vec<(Server, String)>,
+    pub(crate) certificate_expiries: Vec<(Server, String)>,
 }
 
 impl Health {

@@ -165,6 +165,7 @@ impl Node {
             }
             AdminInput::CaReport(report) => {
                 self.health.certificate_problems = report.problems;
+                self.health.certificate_expiries = report.expiries;
                 self.request_handler().record_cas(report.unrecorded);
             }
             AdminInput::RecordComparison {

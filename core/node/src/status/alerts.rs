@@ -157,6 +157,10 @@ impl Reporter<'_> {
                 let text = format!("Server {server}: {text}");
                 all.push((Kind::ServerUnverified, server.to_string(), text));
             }
+            for (server, text) in &self.health.certificate_expiries {
+                let text = format!("Server {server}: {text}.");
+                all.push((Kind::CertificateExpiring, server.to_string(), text));
+            }
             all.extend(self.failover.alerts(self.node, self.ingest));
             all.extend(self.failover.lag_alerts(self.node, self.ingest));
             all.extend(self.health.cdc.alerts(&self.node.applied));

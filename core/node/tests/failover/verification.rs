@@ -22,6 +22,7 @@ fn report(topology: &mut Topology, key: CaKey, problems: Vec<(Server, String)>) 
     let report = AdminInput::CaReport(CaReport {
         unrecorded,
         problems,
+        expiries: Vec::new(),
     });
     topology.cluster.tell(topology.leader, Input::Admin(report));
     topology.wait(15_000);

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use kingbus_protocol::encryption::Encryption;
 use rustls::pki_types::CertificateDer;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::objects::{oid_registry, oid2abbrev};
@@ -33,6 +34,26 @@ impl Validity {
     /// The same for a certificate that is stored in the log, and is used whatever its file holds now.
     pub fn of_stored(key: &str, server: &str, text: &str) -> Option<Validity> {
         Validity::of(key, format!("that is stored for {server}"), text)
+    }
+
+    /// Returns the validity of the certificates that the login to a server depends on. `chain` is what the
+    /// server has sent, if that is verified. Only its own certificate and the next are certain to be used.
+    pub fn of_login(encryption: &Encryption, chain: &[CertificateDer<'_>]) -> Vec<Validity> {
+        let sent = chain.iter().take(2).zip(["certificate", "CA certificate"]);
+        let sent = sent.filter_map(|(certificate, name)| {
+            let (from_s, until_s) = dates(certificate)?;
+            Some(Validity {
+                name: format!("its {name}"),
+                from_s,
+                until_s,
+            })
+        });
+        let stored = [
+            ("ssl_cert", &encryption.certificate),
+            ("ssl_ca", &encryption.ca),
+        ];
+        let stored = stored.map(|(key, pem)| Validity::of_stored(key, "it", pem.as_ref()?));
+        sent.chain(stored.into_iter().flatten()).collect()
     }
 
     fn of(key: &str, place: String, text: &str) -> Option<Validity> {

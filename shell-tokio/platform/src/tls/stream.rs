@@ -4,6 +4,7 @@ use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
+use rustls::pki_types::CertificateDer;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::TlsStream;
 
@@ -20,6 +21,14 @@ pub enum Stream {
 }
 
 impl Stream {
+    /// Returns the certificates that the other end has sent.
+    pub fn peer_certificates(&self) -> &[CertificateDer<'static>] {
+        match self {
+            Stream::Encrypted(stream) => stream.get_ref().1.peer_certificates().unwrap_or_default(),
+            Stream::Plain(_) | Stream::Gone => &[],
+        }
+    }
+
     /// Makes the socket wake this thread directly, instead of the one that opened it.
     pub fn move_to_this_thread(&mut self) -> io::Result<()> {
         match self {
