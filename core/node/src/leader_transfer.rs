@@ -12,7 +12,11 @@ use crate::config::{LEADER_TRANSFER_MS_MAX, PROMOTION_LAG_ENTRIES_MAX};
 use crate::consensus::{Consensus, Replication};
 use crate::health::Health;
 use crate::peers::Peers;
+use crate::peers::control_message::ControlMessage;
 use crate::state::{Effects, NodeState};
+
+/// A target has this long to log in to the source.
+const LOGIN_MS_MAX: u64 = 5_000;
 
 /// The leadership transfer that an operator has requested, if any.
 #[derive(Debug, Default, Serialize)]
@@ -25,14 +29,28 @@ struct PendingTransfer {
     token: u64,
     /// `None` stands for the most up-to-date voter.
     to: Option<NodeId>,
+    /// The voters that have logged in to the source since the request, if that is required.
+    logged_in: Option<Vec<NodeId>>,
     deadline: Tick,
+}
+
+impl PendingTransfer {
+    fn awaits_login(&self) -> bool {
+        self.logged_in.as_ref().is_some_and(Vec::is_empty)
+    }
+
+    fn is_eligible(&self, id: NodeId) -> bool {
+        self.to.is_none_or(|to| to == id)
+            && self.logged_in.as_ref().is_none_or(|all| all.contains(&id))
+    }
 }
 
 impl LeaderTransfer {
     /// Whether new entries must be held back, even between two transfer attempts. A follower takes
     /// over only once it has every entry, and over a busy link it would never catch up.
     pub(crate) fn blocks_proposals(&self, node: &NodeState, replication: &Replication) -> bool {
-        self.pending.is_some() || replication.is_disk_stuck(node)
+        self.pending.as_ref().is_some_and(|one| !one.awaits_login())
+            || replication.is_disk_stuck(node)
     }
 }
 
@@ -49,21 +67,47 @@ pub(crate) struct TransferHandler<'a> {
 }
 
 impl TransferHandler<'_> {
-    /// Starts a transfer to the voter `to`, or else to the most up-to-date one.
-    pub(crate) fn request(&mut self, token: u64, to: Option<NodeId>) {
+    /// Starts a transfer to the voter `to`, or else to the most up-to-date one. With `needs_login`, the
+    /// target first has to log in to the source.
+    pub(crate) fn request(&mut self, token: u64, to: Option<NodeId>, needs_login: bool) {
         if let Err(refusal) = self.check(to) {
             return self.request_handler().answer(token, Some(refusal));
         }
         if to == Some(self.node.config.id) {
             return self.request_handler().answer_done(token);
         }
-        let deadline = self.node.now.after_ms(LEADER_TRANSFER_MS_MAX);
+        let mut deadline = self.node.now.after_ms(LEADER_TRANSFER_MS_MAX);
+        if needs_login {
+            deadline = self.node.now.after_ms(LOGIN_MS_MAX);
+            let voters = self.node.other_voters();
+            let targets = voters.filter(|id| to.is_none_or(|to| to == *id));
+            let message = ControlMessage::Measure;
+            self.peers
+                .send_control(self.node, self.consensus, self.out, &message, targets);
+        }
         self.transfer.pending = Some(PendingTransfer {
             token,
             to,
+            logged_in: needs_login.then(Vec::new),
             deadline,
         });
         self.retry_requested();
+    }
+
+    /// Handles a voter's report that it has logged in to the source.
+    pub(crate) fn voter_logged_in(&mut self, voter: NodeId) {
+        let is_ready = self.check_target(voter).is_ok();
+        if let Some(pending) = &mut self.transfer.pending
+            && pending.to.map_or(is_ready, |to| to == voter)
+            && let Some(logged_in) = &mut pending.logged_in
+            && !logged_in.contains(&voter)
+        {
+            if logged_in.is_empty() {
+                pending.deadline = self.node.now.after_ms(LEADER_TRANSFER_MS_MAX);
+            }
+            logged_in.push(voter);
+            self.retry_requested();
+        }
     }
 
     /// Makes one attempt to transfer leadership, unless that would interrupt a failover or a large
@@ -125,20 +169,30 @@ impl TransferHandler<'_> {
 
     /// Answers the request once this node knows of another leader, or when it times out.
     pub(crate) fn answer(&mut self) {
-        let Some(PendingTransfer {
+        let Some(pending) = &self.transfer.pending else {
+            return;
+        };
+        let PendingTransfer {
             token,
             to,
             deadline,
-        }) = self.transfer.pending
-        else {
-            return;
-        };
+            ..
+        } = *pending;
         let leader = self.consensus.leader();
         let refusal = if !self.consensus.is_leader() && leader.is_some() {
             let other = leader.zip(to).filter(|(leader, to)| leader != to);
             other.map(|(leader, to)| {
                 Refusal::rejected(format!("node {leader} was elected instead of node {to}"))
             })
+        } else if deadline < self.node.now && pending.awaits_login() {
+            let problem = to.map_or_else(
+                || "no other voter is up to date and can log in".to_owned(),
+                |to| format!("node {to} cannot log in"),
+            );
+            Some(Refusal::rejected(format!(
+                "leadership was not transferred, because {problem} to the source. Run `kingbus doctor` \
+                 there"
+            )))
         } else if deadline < self.node.now {
             let text =
                 "the leadership transfer timed out. Check the other nodes with `kingbus status`";
@@ -158,11 +212,11 @@ impl TransferHandler<'_> {
 
     /// Retries a requested transfer that has not succeeded.
     fn retry_requested(&mut self) {
-        if let Some(PendingTransfer { to, .. }) = self.transfer.pending
+        if let Some(pending) = &self.transfer.pending
             && self.consensus.is_leader()
         {
             self.consensus
-                .transfer_leadership_to(self.node, |id| to.is_none_or(|to| to == id));
+                .transfer_leadership_to(self.node, |id| pending.is_eligible(id));
         }
     }
 

@@ -34,9 +34,9 @@ fn next_leader_reports_a_loss_of_semi_sync_that_was_never_announced() {
     stage.cut_dump(1_500).expect("a new dump");
     assert!(!has_alert(&mut stage));
 
-    let (leader, follower) = stage.cluster.roles();
-    let transfer = AdminInput::TransferLeadership { token: 2 };
-    stage.cluster.tell(follower, Input::Admin(transfer));
+    let (leader, _) = stage.cluster.roles();
+    let transfer = AdminInput::StepDown { token: 2 };
+    stage.cluster.tell(leader, Input::Admin(transfer));
     stage.wait(6_000);
     assert_ne!(stage.cluster.roles().0, leader);
     assert!(has_alert(&mut stage));

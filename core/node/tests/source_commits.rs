@@ -6,9 +6,10 @@ use kingbus_base::types::{Epoch, NodeId};
 use kingbus_binlog::gtid::{GtidSet, Tsid};
 use kingbus_fixtures::binlog::UUID;
 use kingbus_node::config::RETRY_DUPLICATE_UUID_MS;
-use kingbus_node::io::{AdminInput, Input, SourceInput};
+use kingbus_node::io::{AdminEffect, AdminInput, Input, SourceInput};
 use kingbus_source::lease::{LeaseReport, Rival};
 
+use crate::slow_leader_disk::Following;
 use crate::source_retry::Alone;
 use crate::support::upstream;
 
@@ -193,4 +194,39 @@ fn alert_says_how_to_stop_acknowledging_in_place_of_a_standby() {
             .any(|alert| alert.text.contains("--semi-sync=false")),
         "{alerts:?}"
     );
+}
+
+#[test]
+fn leadership_is_transferred_only_to_a_voter_that_logs_in_to_the_source() {
+    let mut following = Following::new();
+    let (leader, to) = following.cluster.roles();
+    let epoch = Epoch(1);
+    let cluster = &mut following.cluster;
+    cluster.tell(leader, Input::Source(SourceInput::Begun { epoch }));
+    let transfer = || {
+        Input::Admin(AdminInput::TransferLeadershipTo {
+            token: 2,
+            to: NodeId(to),
+        })
+    };
+    cluster.tell(leader, transfer());
+    following.commit(1, 100);
+    following.cluster.wait(100);
+    assert_eq!(following.cluster.status(leader).executed.count(), 1);
+    following.cluster.wait(5_000);
+    let Some(AdminEffect::Refused { refusal, .. }) = following.machine().told.pop() else {
+        panic!("it is refused");
+    };
+    assert!(refusal.text.contains("cannot log in"), "{refusal:?}");
+
+    let cluster = &mut following.cluster;
+    assert_eq!(cluster.roles().0, leader);
+    cluster.tell(leader, transfer());
+    let probed = SourceInput::Probed {
+        epoch: Epoch(0),
+        facts: upstream::empty(UUID),
+    };
+    cluster.tell(to, Input::Source(probed));
+    cluster.wait(500);
+    assert_eq!(cluster.roles().0, to);
 }

@@ -2,6 +2,7 @@
 
 use kingbus_api::cdc::CdcReport;
 use kingbus_api::refusal::ErrorCode;
+use kingbus_base::types::NodeId;
 use kingbus_base::version::Version;
 use kingbus_failover::{Request, Switchover};
 use kingbus_log::state::catalog::SemiSync;
@@ -84,7 +85,7 @@ impl Node {
                 self.maintenance
                     .checkpoint_now(&self.state, &self.consensus, &mut self.out);
                 self.replication_handler().write_commit_if_idle();
-                self.transfer_handler().request(token, None);
+                self.transfer_handler().request(token, None, false);
             }
             AdminInput::RepairCopies {
                 first,
@@ -200,6 +201,12 @@ impl Node {
     }
 
     /// Executes a leader-only request, or forwards it to the leader.
+    /// A working connection to the source can outlast the certificate or the password that it was made with.
+    fn transfer_leadership(&mut self, token: u64, to: Option<NodeId>) {
+        let needs_login = self.ingest.is_streaming_now();
+        self.transfer_handler().request(token, to, needs_login);
+    }
+
     fn execute_or_forward(&mut self, token: u64, request: LeaderRequest) {
         if let Some(request) = self.request_handler().forward(token, request) {
             self.execute_on_leader(token, request);
@@ -233,10 +240,8 @@ impl Node {
                     .request(token, Request::Switchover(switchover));
             }
             LeaderRequest::Failover(request) => self.failover_handler().request(token, request),
-            LeaderRequest::TransferLeadership => self.transfer_handler().request(token, None),
-            LeaderRequest::TransferLeadershipTo(to) => {
-                self.transfer_handler().request(token, Some(to))
-            }
+            LeaderRequest::TransferLeadership => self.transfer_leadership(token, None),
+            LeaderRequest::TransferLeadershipTo(to) => self.transfer_leadership(token, Some(to)),
         }
     }
 

@@ -181,10 +181,14 @@ impl Node {
             }
             ControlMessage::TryReach => self.ingest_handler().probe_for_leader(from, false),
             ControlMessage::Measure => self.ingest_handler().probe_for_leader(from, true),
-            ControlMessage::Measured(ms) if self.ingest.accepts_offer(&self.state, from, ms) => {
-                self.transfer_handler().rebalance(from)
+            ControlMessage::Measured(ms) => {
+                self.transfer_handler().voter_logged_in(from);
+                if self.ingest.accepts_offer(&self.state, from, ms) {
+                    self.transfer_handler().rebalance(from);
+                } else {
+                    self.ingest_handler().voter_reported_latency(from, ms);
+                }
             }
-            ControlMessage::Measured(ms) => self.ingest_handler().voter_reported_latency(from, ms),
             ControlMessage::Reached => self.ingest_handler().voter_reached_source(from),
             ControlMessage::HasSpare => self.ingest_handler().voter_offered_spare(from),
             ControlMessage::SourceAnswered => self.ingest_handler().voter_heard_source(),

@@ -352,6 +352,11 @@ impl Topology {
                 };
                 Some(SourceInput::Established { epoch, facts })
             }
+            SourceEffect::Probe { epoch, definition } if node != self.leader => {
+                let server = self.server(&definition.host);
+                let facts = upstream::empty(server.seen.uuid);
+                (!server.is_down).then_some(SourceInput::Probed { epoch, facts })
+            }
             SourceEffect::Dump { epoch, .. } => {
                 self.epoch = epoch;
                 Some(SourceInput::Begun { epoch })
