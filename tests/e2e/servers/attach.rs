@@ -20,6 +20,9 @@ fn replica_moves_only_if_that_gives_it_the_sources_data() {
         ["attach", "detach"].map(|verb| format!("replicas {verb} {}", address(replica)));
 
     operator.run(&detach).expect(1, "KINGBUS_SOURCE_PASSWORD");
+    operator.export("KINGBUS_SOURCE_PASSWORD", "outdated");
+    operator.run(&detach).expect(1, "nothing was changed");
+    assert_eq!(connected_port(replica), Some(node.port()));
     operator.export("KINGBUS_SOURCE_PASSWORD", REPL);
     operator
         .run(&detach)

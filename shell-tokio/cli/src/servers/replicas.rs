@@ -2,10 +2,11 @@
 
 use std::path::PathBuf;
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use clap::{Args, ValueEnum};
 use kingbus_admin_api::endpoints;
 use kingbus_log::state::failover_state::Server;
+use kingbus_platform::config::new_source::NewSource;
 use kingbus_platform::config::user_input;
 use kingbus_platform::secret::Secret;
 use kingbus_provision::{
@@ -20,6 +21,7 @@ use super::provision_world::ProvisionWorld;
 use super::{run, server};
 use crate::client::Client;
 use crate::client::node_args::NodeArgs;
+use crate::client::operation::run_operation;
 use crate::servers::replica_sql::check_replication_password;
 use crate::terminal::confirm::ConfirmArgs;
 use crate::terminal::output::{detail, done, message};
@@ -191,6 +193,7 @@ impl ReplicaArgs {
             None => source_user(&client)?,
         };
         let login = source_login(&self.node, user, self.replication_password_file.as_ref())?;
+        try_on_source(&client, &mut world, &login)?;
         let detach = Detach {
             server: self.server.clone(),
             channel: self.channel(login)?,
@@ -227,18 +230,7 @@ impl ReplicaArgs {
         // A node never sends the password that it has stored to another server.
         if placement.candidate && candidate_address(world, &self.server)?.is_none() {
             let own = source_login(&self.node, source_user(client)?, None)?;
-            // The account may be valid only from the nodes' hosts.
-            if world
-                .connections
-                .as_user(own.clone())
-                .is_denied(&cluster.source)
-            {
-                warn(Warning::Advice(format!(
-                    "the source refuses the login of '{}' from this host. If \
-                     KINGBUS_SOURCE_PASSWORD is wrong, adding the candidate will fail.",
-                    own.user
-                )));
-            }
+            try_on_source(client, world, &own)?;
             world.candidate_login = Some(own);
         }
         Ok(Attach {
@@ -267,6 +259,33 @@ impl ReplicaArgs {
             compression: None,
         })
     }
+}
+
+/// Fails if the source refuses a password of kingbus's own account. An account can be valid only from some hosts,
+/// so a node tries it too, and the refusal of any other account proves nothing.
+fn try_on_source(client: &Client, world: &mut ProvisionWorld, login: &Login) -> Result<()> {
+    let source = world.cluster()?.source;
+    if !world.connections.as_user(login.clone()).is_denied(&source) {
+        return Ok(());
+    }
+    let user = &login.user;
+    if *user != source_user(client)? {
+        warn(Warning::Advice(format!(
+            "the source refuses the login of '{user}' from this host."
+        )));
+        return Ok(());
+    }
+    let test = endpoints::TEST_SOURCE.body(&NewSource {
+        password: Some(login.password.clone()),
+        ..NewSource::default()
+    });
+    run_operation(client, &test).map(drop).with_context(|| {
+        format!(
+            "The source refuses this password of '{user}', so nothing was changed. Set \
+             KINGBUS_SOURCE_PASSWORD to the current one. `kingbus source set` does not update the one in \
+             kingbus.toml"
+        )
+    })
 }
 
 /// Returns the name of kingbus's own account on the source.
