@@ -167,10 +167,9 @@ pub struct NewSwitch {
     #[serde(default, skip_serializing_if = "Not::not")]
     #[cfg_attr(feature = "schema", schemars(!skip_serializing_if))]
     pub force: bool,
-    /// Whether the old source becomes a replica afterwards.
-    #[serde(default, skip_serializing_if = "Not::not")]
-    #[cfg_attr(feature = "schema", schemars(!skip_serializing_if))]
-    pub attach_old_source: bool,
+    /// Whether the old source becomes a replica afterwards. The default is that of the failover policy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub attach_old_source: Option<bool>,
     /// Whether to run only the checks. The operation then fails if the switchover would be refused.
     #[serde(default, skip_serializing_if = "Not::not")]
     #[cfg_attr(feature = "schema", schemars(!skip_serializing_if))]

@@ -57,6 +57,7 @@ export function switchOver(status, candidate) {
   const source = sourceOf(status);
   const [from, to] = [address(source), address(candidate)];
   const attach = h('input', { type: 'checkbox' });
+  attach.checked = source.succession?.attaches_old_source ?? false;
   const force = h('input', { type: 'checkbox' });
   const verdict = h('div', { 'aria-live': 'polite' });
   const overridden = [...source.succession?.source_blockers ?? [], ...candidate.blockers]

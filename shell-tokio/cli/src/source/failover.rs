@@ -14,6 +14,7 @@ use serde_json::json;
 use super::candidates::checked_status;
 use super::failover_text;
 use super::policy::{PolicyChangeArgs, PromotionArgs, set_policy};
+use crate::booleans::BooleanArg as _;
 use crate::client::node_args::NodeArgs;
 use crate::client::operation;
 use crate::client::response;
@@ -58,9 +59,9 @@ pub(crate) struct SwitchoverArgs {
     /// Accept the blockers that --dry-run lists, which can lose data
     #[arg(long)]
     force: bool,
-    /// Attach the old source as a replica afterwards
-    #[arg(long)]
-    attach_old_source: bool,
+    /// Attach the old source as a replica afterwards [default: as the failover policy does]
+    #[arg(long, boolean())]
+    attach_old_source: Option<bool>,
     /// Cancel the switchover in progress. Ctrl-C only stops waiting for it
     #[arg(long, conflicts_with_all = ["to", "dry_run", "force", "attach_old_source"])]
     cancel: bool,
@@ -117,7 +118,8 @@ impl SwitchoverArgs {
         if self.dry_run {
             let status = checked_status(&client)?.parse()?;
             detail(&(failover_text::candidates(&status) + "\n"))?;
-            steps = failover_text::plan(&status, self.to.clone(), self.attach_old_source);
+            let attaches = self.attach_old_source.unwrap_or(status.attaches_old_source);
+            steps = failover_text::plan(&status, self.to.clone(), attaches);
         }
         if !self.cancel {
             self.announce(&client);
@@ -155,13 +157,6 @@ impl SwitchoverArgs {
         let checks = status.source_warnings.iter();
         for loss in checks.filter(|check| check.code == CheckCode::DataLoss) {
             warn(Warning::Advice(loss.text.clone()));
-        }
-        if !self.attach_old_source && status.attaches_old_source {
-            warn(Warning::Advice(
-                "the old source will not replicate. Unlike automatic failover, a switchover \
-                 attaches it only with --attach-old-source"
-                    .to_owned(),
-            ));
         }
     }
 }

@@ -241,12 +241,6 @@ pub(crate) async fn switch(port: Port, body: JsonBody<NewSwitch>) -> Result<Star
         "request to {what}{}",
         if new.force { ", with --force" } else { "" }
     );
-    let request = Request::Switchover(Switchover {
-        is_dry_run: new.dry_run,
-        to,
-        force: new.force,
-        attaches: new.attach_old_source,
-    });
     let this = port.clone();
     port.begin(what, async move {
         let node = this.node().await?;
@@ -254,6 +248,14 @@ pub(crate) async fn switch(port: Port, body: JsonBody<NewSwitch>) -> Result<Star
             .status()
             .await
             .map_err(|_| Refusal::unavailable("the node is not responding"))?;
+        let policy = node.catalog().await?.failover_state.policy;
+        let attaches = new.attach_old_source.unwrap_or(policy.attaches);
+        let request = Request::Switchover(Switchover {
+            is_dry_run: new.dry_run,
+            to,
+            force: new.force,
+            attaches,
+        });
         match node.failover(request).await {
             Ok(()) if new.dry_run => {
                 return Ok(DRY_RUN_PASSED.to_owned());
@@ -262,7 +264,7 @@ pub(crate) async fn switch(port: Port, body: JsonBody<NewSwitch>) -> Result<Star
         }
         let before = leaders_source(&before);
         let text = this.await_switchover(before, new.force).await?;
-        match new.attach_old_source {
+        match attaches {
             true => this.await_attachment(before, text).await,
             false => Ok(text),
         }
