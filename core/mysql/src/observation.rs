@@ -167,6 +167,8 @@ pub struct Channel {
     pub auto_position: bool,
     /// Whether its relay log has events that are not applied, if only part of a transaction.
     pub has_unapplied_events: bool,
+    /// The file and the offset in its source's binlog up to which it has applied everything.
+    pub applied: Option<(String, u64)>,
     /// Whether it has the retry options that kingbus sets, as far as the server shows them.
     pub has_our_options: bool,
 }

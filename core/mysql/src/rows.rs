@@ -108,6 +108,9 @@ pub(crate) fn channel(row: &NamedRow<'_>) -> Option<Channel> {
         retrieved: text("retrieved_gtid_set").parse::<GtidSet>().ok()?,
         auto_position: text("auto_position") == "1" || !matches!(text("using_gtid"), "" | "No"),
         has_unapplied_events: !read.0.is_empty() && read != applied,
+        applied: (applied.1.parse().ok())
+            .filter(|_| !applied.0.is_empty())
+            .map(|offset| (applied.0.to_owned(), offset)),
         has_our_options: text("connect_retry") == CONNECT_RETRY
             && (text("source_retry_count") == RETRY_COUNT || row.contains_key("connection_name")),
     };

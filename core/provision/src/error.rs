@@ -100,6 +100,11 @@ pub enum Problem {
     )]
     Behind(u64),
     #[error(
+        "has a replication delay of {0} s, and has not applied all transactions without GTIDs yet. Run this \
+         command again after that time. The servers work normally meanwhile."
+    )]
+    Delayed(u64),
+    #[error(
         "still has open transactions without GTIDs after {0} s. End them, and run this command again. `XA \
          RECOVER` lists the prepared ones."
     )]

@@ -82,3 +82,47 @@ fn slow_switch_stops_for_unknown_readers_and_unsafe_statements() {
         operator.run(&prepare).expect(3, "keeps its password");
     }
 }
+
+#[test]
+fn slow_switch_ends_once_a_delayed_replica_has_the_transactions_without_gtids() {
+    let scratch = Scratch::new("prepare-delayed");
+    let [source, replica] = ["source", "replica"]
+        .map(|name| Server::start_version(&scratch, name, Version::V8_4, &STOCK));
+    follow_by_position(&replica, &source);
+    let delay = |seconds: u32| {
+        replica.run(&[
+            "STOP REPLICA SQL_THREAD",
+            &format!("CHANGE REPLICATION SOURCE TO SOURCE_DELAY = {seconds}"),
+            "START REPLICA SQL_THREAD",
+        ])
+    };
+    delay(3_600);
+    source.run(&["CREATE DATABASE shop"]);
+    let mut operator = Operator::new(&scratch, Version::V8_4);
+    operator.export("KINGBUS_SOURCE_PASSWORD", "secret");
+    let prepare = format!(
+        "source prepare --host {} --replica {} --watch 0s",
+        address(&source),
+        address(&replica)
+    );
+    operator.run(&prepare).expect(1, "delay of 3600 s");
+    assert_eq!(gtid_mode(&source), "ON_PERMISSIVE");
+
+    delay(0);
+    wait::until("the replica has applied it", || {
+        replica.row::<String>("SHOW DATABASES LIKE 'shop'")
+    });
+    delay(3_600);
+    let values = Vec::from_iter((0..2_000).map(|id| format!("INSERT INTO shop.a VALUES ({id})")));
+    source.run(&["CREATE TABLE shop.a (id INT PRIMARY KEY)"]);
+    source.run(&Vec::from_iter(values.iter().map(String::as_str)));
+    operator.run(&prepare).expect(0, "is ready for kingbus");
+    assert_eq!([&source, &replica].map(gtid_mode), ["ON", "ON"]);
+
+    delay(0);
+    wait::until("the replica has applied the rest", || {
+        replica
+            .row::<u32>("SELECT COUNT(*) FROM mysql.user WHERE User = 'kingbus'")
+            .filter(|count| *count == 1)
+    });
+}

@@ -1,6 +1,7 @@
 //! Plans what a source and its replicas need before kingbus can replicate.
 
 mod account;
+mod delayed;
 mod switch;
 mod topology;
 

@@ -11,6 +11,7 @@ use kingbus_base::sql::string_without_escapes as quoted;
 use kingbus_log::state::failover_state::Server;
 use kingbus_mysql::{Privilege, SessionError, on, printable, require};
 
+use super::delayed;
 use super::topology::{Member, Topology};
 use crate::error::{Error, Problem};
 use crate::plan::Plan;
@@ -21,6 +22,9 @@ const ENFORCE: &str = "enforce_gtid_consistency";
 
 /// How long open transactions may take to end, and a replica to apply them.
 const DRAIN_S_MAX: u64 = 300;
+
+/// A replica with a longer delay is not waited for.
+const DELAY_S_MAX: u64 = 60;
 
 const UNSAFE_STATEMENTS: &str = "SELECT ERROR_NAME, SUM_ERROR_RAISED, LAST_SEEN FROM \
     performance_schema.events_errors_summary_global_by_error WHERE ERROR_NAME LIKE '%GTID_UNSAFE%'";
@@ -172,6 +176,10 @@ fn drain(world: &mut dyn World, topology: &Topology, ignores_readers: bool) -> R
         let status = upstream.seen.release().show_binlog_status();
         let end = on(world, &upstream.server).rows(status)?.concat();
         for (replica, channel) in topology.below(upstream) {
+            if channel.delay_s > DELAY_S_MAX {
+                delayed::check(world, upstream, replica, channel)?;
+                continue;
+            }
             let [file, position, ..] = end.as_slice() else {
                 return Err(SessionError::unreadable(&upstream.server, "it has no binlog").into());
             };
