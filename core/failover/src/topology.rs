@@ -7,7 +7,7 @@ use kingbus_base::injected::{Bug, injected};
 use kingbus_binlog::gtid::{Gtid, GtidSet, Uuid};
 use kingbus_log::state::failover_state::Server;
 use kingbus_log::state::intents::{SemiSyncSettings, Stage};
-use kingbus_mysql::{Channel, Observation};
+use kingbus_mysql::{CATCH_UP_CHANNEL, Channel, Observation};
 
 use crate::integrity::Mismatch;
 use crate::servers::{Servers, Watch};
@@ -93,6 +93,7 @@ impl<'a> Topology<'a> {
             .get(server)
             .and_then(|watch| watch.own_channel.as_deref());
         let is_own = |channel: &&Channel| match channel.source_uuid {
+            _ if channel.name == CATCH_UP_CHANNEL => false,
             _ if self.is_from_store(channel) || self.is_direct(channel) => true,
             None if channel.name == CHANNEL || remembered == Some(&channel.name) => true,
             _ => self.servers.iter().any(|(other, watch)| {

@@ -21,9 +21,11 @@ pub use conversation::{Change, ChangeError, Conversation, Next, Unobserved, Visi
 pub use gtid_wait::GtidWait;
 pub use inexact::{InexactColumn, Inexactness};
 pub use observation::{
+    CATCH_UP_CHANNEL, ENABLED, REPLICA_ENABLED, TIMEOUT, WAIT_NO_REPLICA, WAIT_POINT,
+};
+pub use observation::{
     Channel, ClientSession, FOREVER_MS, Group, Lock, ObjectName, Observation, OpenWrites, Subject,
 };
-pub use observation::{ENABLED, REPLICA_ENABLED, TIMEOUT, WAIT_NO_REPLICA, WAIT_POINT};
 pub use privileges::Privilege;
 pub use questions::SESSIONS_MAX;
 pub use questions::{Details, FIXED_CLOCK_S, Question, QuestionError, RDS_RETENTION};

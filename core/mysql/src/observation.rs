@@ -25,6 +25,9 @@ pub const WAIT_NO_REPLICA: &str = "rpl_semi_sync_source_wait_no_replica";
 pub(crate) const WAIT_COUNT: &str = "rpl_semi_sync_source_wait_for_replica_count";
 pub const REPLICA_ENABLED: &str = "rpl_semi_sync_replica_enabled";
 
+/// The temporary channel of `kingbus replicas catch-up`.
+pub const CATCH_UP_CHANNEL: &str = "kingbus_catch_up";
+
 /// The state of a server.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Observation {
@@ -274,6 +277,14 @@ impl Observation {
             read_only: value("read_only"),
             super_read_only: value("super_read_only"),
         })
+    }
+
+    /// Whether it can have more than one channel. MySQL 5.7 cannot by default.
+    pub fn allows_channels(&self) -> bool {
+        let repositories = ["source_info_repository", "relay_log_info_repository"];
+        repositories
+            .iter()
+            .all(|name| self.variable(name) != "FILE")
     }
 
     pub fn has_semi_sync_plugin(&self) -> bool {

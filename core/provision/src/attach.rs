@@ -1,7 +1,7 @@
 //! Plans moving a replica behind the cluster.
 
 use kingbus_log::state::failover_state::Server;
-use kingbus_mysql::{Privilege, SessionError, on, printable};
+use kingbus_mysql::{Observation, Privilege, SessionError, on, printable};
 
 use crate::channel::{Ca, ChannelSettings, Redirect};
 use crate::error::{Error, Problem};
@@ -58,7 +58,7 @@ impl Attach {
     /// Fails unless replication would give the server the source's data.
     pub(crate) fn check(&self, world: &mut dyn World, target: &Inspection) -> Result<(), Error> {
         let seen = &target.seen;
-        require_replication_privileges(target)?;
+        require_replication_privileges(&target.server, seen)?;
         if !target.history.is_shared_by(seen) {
             check_server_without_gtids(world, target)?;
         }
@@ -203,18 +203,19 @@ pub(crate) fn start_maintenance(plan: &mut Plan, target: &Inspection) {
     }
 }
 
-pub(crate) fn require_replication_privileges(target: &Inspection) -> Result<(), Error> {
+pub(crate) fn require_replication_privileges(
+    server: &Server,
+    seen: &Observation,
+) -> Result<(), Error> {
     let needed = [
         Privilege::ReplicationSlaveAdmin,
         Privilege::SystemVariablesAdmin,
     ];
-    let missing = target
-        .seen
-        .missing_privileges(target.seen.release(), &needed);
+    let missing = seen.missing_privileges(seen.release(), &needed);
     if missing.is_empty() {
         return Ok(());
     }
-    Err(SessionError::privileges(&target.server, &missing).into())
+    Err(SessionError::privileges(server, &missing).into())
 }
 
 /// The binlog may not reach back to the creation of the source's tables, even if nothing was purged: GTIDs

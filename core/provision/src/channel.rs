@@ -64,25 +64,36 @@ impl Redirect<'_> {
 
     /// Configures the stopped channel, and starts it.
     pub(crate) fn connect(&self, world: &mut dyn World, plan: &mut Plan) -> Result<(), Error> {
-        let dialect = self.seen.dialect();
         let mut statements: Vec<Statement> =
             self.net_timeout().into_iter().map(Into::into).collect();
         statements.push(self.login());
         let rest = [self.tls(plan)?, self.failover(world, plan)?].concat();
         statements.extend(rest.into_iter().map(Statement::from));
+        self.start(plan, "Point it at", statements);
+        Ok(())
+    }
+
+    /// Like [`connect`](Self::connect), without failover between upstreams and without global variables.
+    pub(crate) fn connect_briefly(&self, plan: &mut Plan) -> Result<(), Error> {
+        let mut statements = vec![self.login()];
+        statements.extend(self.tls(plan)?.into_iter().map(Statement::from));
+        self.start(plan, "Add a temporary channel from", statements);
+        Ok(())
+    }
+
+    fn start(&self, plan: &mut Plan, title: &str, statements: Vec<Statement>) {
         let upstreams: Vec<String> = self.upstreams.iter().map(Server::to_string).collect();
         plan.sql(
             self.server,
-            format!("Point it at {}", upstreams.join(", ")),
+            format!("{title} {}", upstreams.join(", ")),
             statements,
         );
         let start = [Action::Start(self.name.to_owned(), Threads::Both)];
         plan.sql(
             self.server,
             "Start replication",
-            statements_of(&start, dialect),
+            statements_of(&start, self.seen.dialect()),
         );
-        Ok(())
     }
 
     fn login(&self) -> Statement {

@@ -1,9 +1,13 @@
 //! Describes the stream, as its nodes report it.
 
 use kingbus_api::failover::{CandidateStatus, CheckCode};
+use kingbus_api::input::bare_host;
 use kingbus_binlog::Flavor;
 use kingbus_binlog::gtid::{GtidSet, Uuid};
 use kingbus_log::state::failover_state::Server;
+use kingbus_mysql::{Channel, Observation};
+
+use crate::inspection::CHANNEL;
 
 /// The state of the stream.
 #[derive(Clone, Debug)]
@@ -41,6 +45,43 @@ impl Cluster {
     pub(crate) fn candidate(&self, server: &Server) -> Option<&CandidateStatus> {
         let mut candidates = self.candidates.iter();
         candidates.find(|candidate| address(candidate) == *server)
+    }
+
+    /// Whether a server's GTIDs can be trusted to be this stream's. Unrelated MariaDB servers can have equal
+    /// ones.
+    pub(crate) fn knows(&self, server: &Server, seen: &Observation) -> bool {
+        let leads_here = |channel: &Channel| {
+            let mut known = self
+                .candidates
+                .iter()
+                .map(address)
+                .chain(self.nodes.iter().cloned())
+                .chain([self.source.clone()]);
+            self.is_upstream_of(seen, channel)
+                || known.any(|server| {
+                    bare_host(&server.host).eq_ignore_ascii_case(&channel.host)
+                        && server.port == channel.port
+                })
+        };
+        !seen.is_mariadb()
+            || self.candidate(server).is_some()
+            || seen.channels.iter().flatten().any(leads_here)
+    }
+
+    /// Whether a server's channel last connected to a node.
+    pub(crate) fn is_upstream_of(&self, seen: &Observation, channel: &Channel) -> bool {
+        channel.source_uuid == Some(self.identity(seen.release().flavor()))
+    }
+
+    /// Whether a server's channel delivers this stream, directly or through other servers.
+    pub(crate) fn owns(&self, seen: &Observation, channel: &Channel) -> bool {
+        let Some(uuid) = channel.source_uuid else {
+            // It has not connected since it was last changed.
+            return channel.name.is_empty() || channel.name == CHANNEL;
+        };
+        self.is_upstream_of(seen, channel)
+            || !self.stored.of_uuid(uuid).is_empty()
+            || self.stored.intersects(&channel.retrieved)
     }
 
     /// Whether the source was promoted although its rows were known to differ.

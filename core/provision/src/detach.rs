@@ -21,7 +21,7 @@ impl Detach {
     pub(crate) fn plan(&self, world: &mut dyn World) -> Result<Plan, Error> {
         let target = Inspection::of_replica(world, &self.server)?;
         let (server, seen, source) = (&target.server, &target.seen, &target.source);
-        require_replication_privileges(&target)?;
+        require_replication_privileges(server, seen)?;
         let current = target
             .own_channel()
             .ok_or_else(|| target.problem(Problem::NoChannel))?;

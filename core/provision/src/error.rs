@@ -221,6 +221,40 @@ pub enum Problem {
     #[error("replicates, but cannot be promoted. {0}")]
     Blocked(String),
 
+    #[error("has {0}, which a second channel would bypass.")]
+    PartialReplica(&'static str),
+    #[error(
+        "cannot have a second channel. Set master_info_repository and relay_log_info_repository to TABLE in \
+         its option file, and with SET GLOBAL while its replication is stopped and super_read_only is off."
+    )]
+    OneChannel,
+    #[error(
+        "is missing {0}, and has writes from after a promotion. The missing transactions could overwrite \
+         those rows. To see them, run `kingbus changes --until latest` with the server's GTID set in \
+         --after. To apply them anyway, add --force."
+    )]
+    HasNewerWrites(String),
+    #[error(
+        "has replicated writes from after a promotion, so its position does not show whether it has the \
+         stored transactions. See `kingbus status`."
+    )]
+    OtherWriter,
+    #[error("cannot log in to kingbus: {0} Check KINGBUS_REPLICAS_PASSWORD.")]
+    NodeLoginRefused(String),
+    #[error("is missing its own transactions {0}, and cannot replicate those.")]
+    OwnGtidsMissing(String),
+    #[error(
+        "has received transactions that kingbus does not have, and restarting its channel would discard \
+         them. Start its applier first."
+    )]
+    RelayLogAhead,
+    #[error("could not apply the transactions: {0}")]
+    CatchUpFailed(String),
+    #[error("is still missing {missing}.{cause}")]
+    StillMissing { missing: String, cause: String },
+    #[error("could not be put back as it was: {cause} Run this there: {statements};")]
+    NotPutBack { cause: String, statements: String },
+
     #[error(
         "has the database {0}, and no transaction in common with this stream. kingbus does not erase \
          unrelated data. Check the address, or drop its databases yourself."

@@ -1,6 +1,5 @@
 //! Observes a server together with the source and the cluster.
 
-use kingbus_api::input::bare_host;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::failover_state::Server;
 use kingbus_mysql::{Channel, Observation, on};
@@ -76,24 +75,8 @@ impl Inspection {
         self.cluster.candidate(&self.server).is_some()
     }
 
-    /// Whether its GTIDs can be trusted to be this stream's. Unrelated MariaDB servers can have equal ones.
     pub(crate) fn is_known(&self) -> bool {
-        let Cluster { source, nodes, .. } = &self.cluster;
-        let leads_here = |channel: &Channel| {
-            let mut known = self
-                .cluster
-                .candidates
-                .iter()
-                .map(address)
-                .chain(nodes.iter().cloned())
-                .chain([source.clone()]);
-            self.is_from_cluster(channel)
-                || known.any(|server| {
-                    bare_host(&server.host).eq_ignore_ascii_case(&channel.host)
-                        && server.port == channel.port
-                })
-        };
-        !self.seen.is_mariadb() || self.is_candidate() || self.channels().any(leads_here)
+        self.cluster.knows(&self.server, &self.seen)
     }
 
     pub(crate) fn errant(&self) -> GtidSet {
@@ -132,19 +115,11 @@ impl Inspection {
     }
 
     pub(crate) fn is_from_cluster(&self, channel: &Channel) -> bool {
-        channel.source_uuid == Some(self.cluster.identity(self.seen.release().flavor()))
+        self.cluster.is_upstream_of(&self.seen, channel)
     }
 
     fn is_own(&self, channel: &Channel) -> bool {
-        let stored = &self.cluster.stored;
-        let Some(uuid) = channel.source_uuid else {
-            // It has not connected since it was last changed.
-            return channel.name.is_empty() || channel.name == CHANNEL;
-        };
-        self.is_from_cluster(channel)
-            || uuid == self.source.uuid
-            || !stored.of_uuid(uuid).is_empty()
-            || stored.intersects(&channel.retrieved)
+        channel.source_uuid == Some(self.source.uuid) || self.cluster.owns(&self.seen, channel)
     }
 
     pub(crate) fn problem(&self, problem: Problem) -> Error {

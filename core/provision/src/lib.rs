@@ -11,6 +11,7 @@
 
 mod attach;
 pub mod backup;
+mod catch_up;
 mod channel;
 mod clone;
 mod cluster;
@@ -30,6 +31,7 @@ mod waits;
 mod world;
 
 pub use self::attach::Attach;
+pub use self::catch_up::CatchUp;
 pub use self::channel::{Ca, ChannelSettings};
 pub use self::clone::BackupDonor;
 pub use self::cluster::Cluster;

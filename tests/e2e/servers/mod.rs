@@ -1,6 +1,7 @@
 //! Tests the commands that prepare, attach, rebuild and compare MySQL servers.
 
 mod attach;
+mod catch_up;
 mod compare;
 mod generated;
 mod interruptions;

@@ -95,9 +95,6 @@ pub(crate) fn obstacle_to_connect(
     seen: &Observation,
     channel: Option<&Channel>,
 ) -> Option<&'static str> {
-    let has_one_channel_only = ["source_info_repository", "relay_log_info_repository"]
-        .into_iter()
-        .any(|name| seen.variable(name) == "FILE");
     let view = topology.view;
     if channel.is_some_and(|channel| topology.keeps_account(channel)) {
         None
@@ -121,7 +118,10 @@ pub(crate) fn obstacle_to_connect(
         )
     } else if view.logins.requires_tls && !seen.dialect().has_modern_tls {
         Some("the nodes require TLS 1.2 or later, which is not in its tls_version.")
-    } else if has_one_channel_only && channel.is_none() && !Topology::new_channel(seen).is_empty() {
+    } else if !seen.allows_channels()
+        && channel.is_none()
+        && !Topology::new_channel(seen).is_empty()
+    {
         Some(
             "its default channel is in use, and FILE repositories allow no other. Set \
              master_info_repository and relay_log_info_repository to TABLE.",

@@ -16,7 +16,7 @@ pub(super) fn check(
     erased: &[String],
 ) -> Result<Vec<String>, Error> {
     let (server, seen) = (&target.server, &target.seen);
-    require_replication_privileges(target)?;
+    require_replication_privileges(&target.server, &target.seen)?;
     // Without the first two, tables and readers would be hidden from these checks.
     require(
         server,

@@ -13,6 +13,7 @@ use crate::client::fleet::{Fleet, OfStream, ScopeArgs};
 use crate::client::node_args::NodeArgs;
 use crate::client::note;
 use crate::client::response;
+use crate::servers::catch_up::CatchUpArgs;
 use crate::servers::compare::CompareArgs;
 use crate::servers::replicas::{AttachArgs, RebuildArgs, ReplicaArgs};
 use crate::status::text::table;
@@ -37,6 +38,10 @@ pub(crate) enum ReplicasCommand {
     Attach(Box<AttachArgs>),
     /// Make a replica replicate directly from the source
     Detach(Box<ReplicaArgs>),
+    /// Give replicas the stored transactions that they are missing, even if the source is dead
+    ///
+    /// Their own channels end as they were. Run it before another tool chooses the new source.
+    CatchUp(Box<CatchUpArgs>),
     /// Replace the data of an empty or diverged server with a copy, and attach it
     ///
     /// Errant transactions are first saved to a file in the current directory. It ends with a comparison, and
@@ -76,6 +81,7 @@ impl ReplicasCommand {
             }
             ReplicasCommand::Attach(attach) => attach.run(),
             ReplicasCommand::Detach(replica) => replica.detach(),
+            ReplicasCommand::CatchUp(catch_up) => catch_up.run(),
             ReplicasCommand::Rebuild(rebuild) => rebuild.run(),
             ReplicasCommand::Compare(compare) => compare.run(),
             ReplicasCommand::Forget { node, server_id } => {

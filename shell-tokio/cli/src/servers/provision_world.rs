@@ -51,6 +51,8 @@ pub(crate) struct ProvisionWorld {
     pub(crate) candidate_login: Option<Login>,
     /// The files with errant transactions that it has written.
     pub(crate) saved: Vec<PathBuf>,
+    /// The server whose connection shows this host's address, instead of the source's.
+    pub(super) neighbor: Option<Server>,
 }
 
 impl ProvisionWorld {
@@ -61,6 +63,7 @@ impl ProvisionWorld {
             sessions: BTreeMap::new(),
             candidate_login: None,
             saved: Vec::new(),
+            neighbor: None,
         }
     }
 
@@ -146,7 +149,8 @@ impl ProvisionWorld {
     /// Returns the address under which MySQL servers most likely reach a standalone node.
     fn own_host(&mut self, client: &Client, source: &Server) -> Result<String> {
         if is_loopback(client.address()) {
-            return Ok(self.session(source)?.client().local.to_string());
+            let server = self.neighbor.as_ref().unwrap_or(source).clone();
+            return Ok(self.session(&server)?.client().local.to_string());
         }
         Ok(server(client.address())?.host)
     }

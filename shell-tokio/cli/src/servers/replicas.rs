@@ -35,6 +35,19 @@ pub(crate) struct ReplicaArgs {
     /// The MySQL server
     #[arg(value_name = "HOST[:PORT]", value_parser = server)]
     server: Server,
+    #[command(flatten)]
+    replication: ReplicationArgs,
+    #[command(flatten)]
+    confirm: ConfirmArgs,
+    #[command(flatten)]
+    login: LoginArgs,
+    #[command(flatten)]
+    node: NodeArgs,
+}
+
+/// How a server logs in to its new source.
+#[derive(Debug, Args)]
+pub(super) struct ReplicationArgs {
     /// The account with which it replicates [default: replicas.user; for `detach`, kingbus's on the source]
     #[arg(long, value_name = "NAME")]
     replication_user: Option<String>,
@@ -46,12 +59,6 @@ pub(crate) struct ReplicaArgs {
     /// `none` [default: the one that it uses for the nodes]
     #[arg(long, value_name = "PATH")]
     replication_ca: Option<String>,
-    #[command(flatten)]
-    confirm: ConfirmArgs,
-    #[command(flatten)]
-    login: LoginArgs,
-    #[command(flatten)]
-    node: NodeArgs,
 }
 
 #[derive(Debug, Args)]
@@ -110,7 +117,7 @@ enum MethodArg {
     Dump,
 }
 
-fn node_address(text: &str) -> Result<Server> {
+pub(super) fn node_address(text: &str) -> Result<Server> {
     let (host, port) = user_input::host(text)?;
     let port = port.unwrap_or(NODE_PORT);
     Ok(Server { host, port })
@@ -188,15 +195,16 @@ impl ReplicaArgs {
     pub(crate) fn detach(self) -> Result<()> {
         let client = self.node.client()?;
         let mut world = ProvisionWorld::new(self.login.connections(&client)?, Some(client.clone()));
-        let user = match &self.replication_user {
+        let user = match &self.replication.replication_user {
             Some(user) => user.clone(),
             None => source_user(&client)?,
         };
-        let login = source_login(&self.node, user, self.replication_password_file.as_ref())?;
+        let file = self.replication.replication_password_file.as_ref();
+        let login = source_login(&self.node, user, file)?;
         try_on_source(&client, &mut world, &login)?;
         let detach = Detach {
             server: self.server.clone(),
-            channel: self.channel(login)?,
+            channel: self.replication.channel(login)?,
         };
         if !run(&Procedure::Detach(detach), &mut world, &self.confirm)? {
             return Ok(());
@@ -210,14 +218,8 @@ impl ReplicaArgs {
         world: &mut ProvisionWorld,
         placement: PlacementArgs,
     ) -> Result<Attach> {
-        let settings = client.call(&endpoints::REPLICA_SETTINGS)?.parse()?;
-        let user = self.replication_user.as_deref();
-        let login = node_login(
-            &self.node,
-            &settings.user,
-            user,
-            self.replication_password_file.as_ref(),
-        )?;
+        let channel = self.replication.node_channel(&self.node, client)?;
+        let login = &channel.login;
         let cluster = world.cluster()?;
         if let Some(node) = cluster.nodes.first() {
             ensure!(
@@ -235,13 +237,24 @@ impl ReplicaArgs {
         }
         Ok(Attach {
             server: self.server.clone(),
-            channel: ChannelSettings {
-                compression: settings.compression_algorithms,
-                ..self.channel(login)?
-            },
+            channel,
             nodes: placement.nodes,
             as_candidate: placement.candidate,
             is_forced: false,
+        })
+    }
+}
+
+impl ReplicationArgs {
+    /// Returns the settings of a channel to the nodes.
+    pub(super) fn node_channel(&self, node: &NodeArgs, client: &Client) -> Result<ChannelSettings> {
+        let settings = client.call(&endpoints::REPLICA_SETTINGS)?.parse()?;
+        let user = self.replication_user.as_deref();
+        let file = self.replication_password_file.as_ref();
+        let login = node_login(node, &settings.user, user, file)?;
+        Ok(ChannelSettings {
+            compression: settings.compression_algorithms,
+            ..self.channel(login)?
         })
     }
 
@@ -261,8 +274,8 @@ impl ReplicaArgs {
     }
 }
 
-/// Fails if the source refuses a password of kingbus's own account. An account can be valid only from some hosts,
-/// so a node tries it too, and the refusal of any other account proves nothing.
+/// Fails if the source refuses a password of kingbus's own account. An account can be valid only from some
+/// hosts, so a node tries it too, and the refusal of any other account proves nothing.
 fn try_on_source(client: &Client, world: &mut ProvisionWorld, login: &Login) -> Result<()> {
     let source = world.cluster()?.source;
     if !world.connections.as_user(login.clone()).is_denied(&source) {

@@ -1,6 +1,7 @@
 //! Tells the user what continues when a command is interrupted.
 
 use std::sync::Once;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Result, bail};
@@ -15,6 +16,7 @@ const INTERRUPTED: i32 = 130;
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(10);
 
 static STOP: Notify = Notify::const_new();
+static IS_STOPPED: AtomicBool = AtomicBool::new(false);
 
 /// Makes Ctrl-C print `text` before it ends the process. Only the first call counts.
 pub(crate) fn say_on_interrupt(text: impl Into<String>) {
@@ -45,12 +47,30 @@ pub(crate) fn stop_on_signal(text: &'static str) {
             }
         };
         if crate::runtime::new().is_ok_and(|runtime| runtime.block_on(signalled).is_some()) {
-            STOP.notify_one();
-            std::thread::sleep(CLEANUP_TIMEOUT);
-            note(&format!("\n{text}"));
-            std::process::exit(INTERRUPTED);
+            stop(text, INTERRUPTED);
         }
     });
+}
+
+/// Stops the command after this time, as a signal would.
+pub(crate) fn stop_after(limit: Duration, text: &'static str) {
+    std::thread::spawn(move || {
+        std::thread::sleep(limit);
+        stop(text, 1);
+    });
+}
+
+fn stop(text: &str, exit_code: i32) {
+    IS_STOPPED.store(true, Ordering::Relaxed);
+    STOP.notify_one();
+    std::thread::sleep(CLEANUP_TIMEOUT);
+    note(&format!("\n{text}"));
+    std::process::exit(exit_code);
+}
+
+/// Whether the command should clean up and end. See [`stop_on_signal`].
+pub(crate) fn is_stopped() -> bool {
+    IS_STOPPED.load(Ordering::Relaxed)
 }
 
 /// Runs `work` unless a signal stops it. See [`stop_on_signal`].
