@@ -224,6 +224,8 @@ kinds! {
     SchemaHistoryFilling: Cluster,
     /// A certificate that kingbus needs to log in to a server expires within 30 days.
     CertificateExpiring: Cluster,
+    /// Another tool has promoted a server that was missing stored transactions.
+    PromotedTooEarly: Cluster,
 }
 
 impl Kind {

@@ -202,6 +202,15 @@ impl Kind {
                 "Renew the server's certificate, and run `ALTER INSTANCE RELOAD TLS` there, or `FLUSH SSL` on \
                  MariaDB. Replace a stored one with `kingbus source set` or `kingbus candidates add`.",
             ),
+            Kind::PromotedTooEarly => (
+                "promoted-too-early",
+                Critical,
+                "kingbus does not follow that server, so its writes are not stored. Consumers and replicas of \
+                 kingbus can have rows that it does not.",
+                "Do not erase the server, and do not commit empty transactions. If the missing ones do not \
+                 conflict with its newer writes, run `kingbus replicas catch-up HOST:PORT --force` and `kingbus \
+                 source set --host HOST:PORT --force`. Otherwise, add a new stream for it.",
+            ),
             Kind::InsecureConfig => (
                 "insecure-config",
                 Warning,

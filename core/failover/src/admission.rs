@@ -62,6 +62,8 @@ pub(crate) enum Objection {
     Standby,
     #[error("cannot be used: {0}.")]
     Unprotected(String),
+    #[error("{0} Consumers and replicas of kingbus can have rows that it does not.")]
+    PromotedEarly(String),
 }
 
 impl Topology<'_> {
@@ -83,6 +85,9 @@ impl Topology<'_> {
             }
             Role::Source if self.view.is_source(server) => self.objection_to_same_source(server),
             Role::Source if self.view.is_in_maintenance(server) => Some(Objection::Maintenance),
+            Role::Source if let Some(text) = self.early_promotion(server) => {
+                Some(Objection::PromotedEarly(text))
+            }
             Role::Source => match seen {
                 Some(seen) => self.objection_to_new_source(server, seen),
                 None => self.objection_to_unobserved_source(server),

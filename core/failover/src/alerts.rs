@@ -98,6 +98,10 @@ impl Reconciler {
                 ),
                 (Kind::SourceMisconfigured, unfenced(topology, server, watch)),
                 (Kind::CandidateDiverged, diverged(topology, server, watch)),
+                (
+                    Kind::PromotedTooEarly,
+                    (topology.early_promotion(server)).map(|text| format!("{server} {text}")),
+                ),
                 (Kind::CandidateDiffers, differs(topology, server)),
                 (
                     Kind::CandidateNotReplicating,
@@ -366,7 +370,10 @@ fn unkillable(seen: &Observation) -> Option<&ClientSession> {
 
 fn diverged(topology: Topology<'_>, server: &Server, watch: &Watch) -> Option<String> {
     let errant = topology.errant(server, watch.current()?);
-    (!errant.is_empty()).then(|| format!("{server} has errant GTIDs: {}", gtids(&errant)))
+    let is_explained = errant.is_empty()
+        || topology.promoted_without(server).is_some()
+        || topology.early_writer_of(&errant).is_some();
+    (!is_explained).then(|| format!("{server} has errant GTIDs: {}", gtids(&errant)))
 }
 
 fn differs(topology: Topology<'_>, server: &Server) -> Option<String> {

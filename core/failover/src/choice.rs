@@ -120,9 +120,7 @@ impl Chooser<'_> {
                 (_, Some(_)) => {
                     Verdict::Blocked("No candidate is the primary of the group yet.".to_owned())
                 }
-                (_, None) if !may_promote => Verdict::Blocked(
-                    "No candidate has been promoted, and --promote is not set.".to_owned(),
-                ),
+                (_, None) if !may_promote => Verdict::Blocked(self.no_successor()),
                 (_, None) => Verdict::Blocked("No candidate is usable.".to_owned()),
             };
         };
@@ -155,6 +153,23 @@ impl Chooser<'_> {
             attaches: policy.attaches,
             ..self.operation(cause, to, promotes)
         }))
+    }
+
+    /// Explains why there is no server to follow.
+    fn no_successor(&self) -> String {
+        let topology = self.topology;
+        let promoted = topology.others().find_map(|(server, watch)| {
+            let seen = watch.current()?;
+            (topology.acts_as_successor(server, seen)).then(|| (server, topology.missing(seen)))
+        });
+        match promoted {
+            Some((server, missing)) if !missing.is_empty() => format!(
+                "{server} is writable, but is missing {}. See `kingbus replicas catch-up --help`.",
+                checks::gtids(&missing)
+            ),
+            Some((server, _)) => format!("{server} is writable, but has a blocker."),
+            None => "No candidate has been promoted, and --promote is not set.".to_owned(),
+        }
     }
 
     /// Returns the best usable candidate, and whether kingbus would promote it. Without `may_promote`,

@@ -186,6 +186,9 @@ fn read_problem(topology: Topology<'_>, server: &Server, watch: &Watch) -> Optio
     if topology.view.is_in_maintenance(server) {
         return Some("is in maintenance".to_owned());
     }
+    if topology.promoted_without(server).is_some() {
+        return Some("was promoted without stored transactions".to_owned());
+    }
     if !watch.errant.is_empty() {
         return Some("has errant GTIDs".to_owned());
     }

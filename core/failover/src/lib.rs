@@ -16,6 +16,7 @@ mod admission;
 mod alerts;
 mod checks;
 mod choice;
+mod early_promotion;
 mod hooks;
 mod integrity;
 mod lag;

@@ -282,6 +282,13 @@ impl<'a> Topology<'a> {
     /// Whether somebody else has made this server the successor of the source: it is writable, does
     /// not replicate, has everything, and the source has not been writable since.
     pub(crate) fn was_promoted(&self, server: &Server, seen: &Observation) -> bool {
+        self.acts_as_successor(server, seen)
+            && (self.is_in_source_group(seen)
+                || seen.executed.contains_set(&self.view.applied.executed))
+    }
+
+    /// The same, whatever transactions it has.
+    pub(crate) fn acts_as_successor(&self, server: &Server, seen: &Observation) -> bool {
         let since = self
             .servers
             .get(server)
@@ -311,8 +318,6 @@ impl<'a> Topology<'a> {
                 .own_channels(server, seen)
                 .iter()
                 .any(|one| one.is_running())
-            && (self.is_in_source_group(seen)
-                || seen.executed.contains_set(&self.view.applied.executed))
     }
 
     /// Whether a former source has not been read-only since it was replaced.

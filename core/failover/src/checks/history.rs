@@ -29,8 +29,18 @@ impl Checker<'_> {
 
     pub(super) fn history(&mut self) {
         let (topology, seen) = (self.topology, self.seen);
+        if let Some(text) = topology.early_promotion(self.server) {
+            return self
+                .checks
+                .block(CheckCode::LostGtids, format!("It {text}"));
+        }
         let errant = topology.errant(self.server, seen);
-        if !errant.is_empty() && !injected(Bug::ErrantGtidsIgnored) {
+        if !errant.is_empty()
+            && let Some(writer) = topology.early_writer_of(&errant)
+        {
+            let text = format!("Has transactions of {writer}, which is not kingbus's source.");
+            self.checks.block(CheckCode::LostGtids, text);
+        } else if !errant.is_empty() && !injected(Bug::ErrantGtidsIgnored) {
             let text = format!(
                 "Has errant GTIDs, which would spread to every replica: {}. {SALVAGE}",
                 gtids(&errant)

@@ -89,7 +89,7 @@ impl Checks {
 
 /// Whether a blocker also stops kingbus from following a server that somebody else has promoted.
 pub(crate) fn matters_when_following(check: &Check) -> bool {
-    !check.forceable || check.code == CheckCode::ErrantGtids
+    !check.forceable || matches!(check.code, CheckCode::ErrantGtids | CheckCode::LostGtids)
 }
 
 pub(crate) fn gtids(set: &GtidSet) -> String {

@@ -42,6 +42,12 @@ impl Planner<'_> {
             {
                 changes.push(SafeguardChange::Identified(server.clone(), seen.uuid));
             }
+            let missed = topology.promoted_without(server);
+            if missed.as_ref() != safeguards.promoted_without.get(server)
+                && self.view.applied.stores_promotion_facts()
+            {
+                changes.push(SafeguardChange::PromotedWithout(server.clone(), missed));
+            }
             let missing = topology.missing_tables(server);
             if missing != safeguards.missing_tables(server) {
                 changes.push(SafeguardChange::MissingTables(

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kingbus_binlog::gtid::{Gtid, Uuid};
+use kingbus_binlog::gtid::{Gtid, GtidSet, Uuid};
 use serde::{Deserialize, Serialize};
 
 use super::applied::Applied;
@@ -10,7 +10,7 @@ use super::catalog::{Catalog, SourceDefinition};
 use super::failover_state::{CANDIDATES_MAX, FailoverChange, Server};
 use super::former_streams::FormerStreams;
 use super::intents::Cause;
-use super::stored::DIFFERENCES_VERSION;
+use super::stored::{DIFFERENCES_VERSION, PROMOTION_FACTS_VERSION};
 use super::verification::{CaKey, ChannelCa, ServerCa};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,6 +49,9 @@ pub struct Safeguards {
     /// The binlog file before which unarchived binlog was last purged, until an operator acknowledges that.
     pub archive_gap: Option<String>,
     pub former_streams: FormerStreams,
+    /// The stored transactions that each server was missing when another tool promoted it. Having their GTIDs
+    /// later does not prove that it has their rows.
+    pub promoted_without: BTreeMap<Server, GtidSet>,
 }
 
 pub const DIFFERING_TABLES_MAX: usize = 16;
@@ -97,6 +100,7 @@ pub enum SafeguardChange {
     ArchiveGap(Option<String>),
     /// Records the UUID of a server that differs, or gives it the differences of its former address.
     Identified(Server, Uuid),
+    PromotedWithout(Server, Option<GtidSet>),
 }
 
 impl Safeguards {
@@ -123,6 +127,7 @@ impl Safeguards {
         self.unchecked.remove(server);
         self.differing_tables.remove(server);
         self.held_back.remove(server);
+        self.promoted_without.remove(server);
     }
 
     fn record_comparison(&mut self, server: &Server, result: &ComparisonResult) {
@@ -165,6 +170,10 @@ impl Safeguards {
         self.quarantined
             .retain(|server, reason| *reason != Quarantine::AccountLost || Some(server) == source);
         if let Some(source) = source.filter(|source| !self.has_lost_account(source)) {
+            if let Some(gtids) = self.promoted_without.get(source) {
+                let tables = self.differing_tables.entry(source.clone()).or_default();
+                tables.insert(format!("the rows of {gtids}"));
+            }
             let differing = self.differing_tables.remove_entry(source);
             self.forget(source);
             self.differing_tables.extend(differing);
@@ -173,6 +182,11 @@ impl Safeguards {
 }
 
 impl Applied {
+    /// Whether the log can record what another tool's promotion has left out, and the source's events.
+    pub fn stores_promotion_facts(&self) -> bool {
+        self.cluster_version >= PROMOTION_FACTS_VERSION
+    }
+
     /// Whether [`SafeguardChange::Identified`] would change anything.
     pub fn needs_uuid(&self, server: &Server, uuid: Uuid) -> bool {
         let Safeguards {
@@ -307,6 +321,11 @@ impl Catalog {
                 safeguards.identify(server, *uuid, &known)
             }
             SafeguardChange::Identified(..) => {}
+            SafeguardChange::PromotedWithout(server, gtids) => {
+                let all = &mut safeguards.promoted_without;
+                all.retain(|other, _| known.contains(other) && other != server);
+                all.extend(gtids.clone().map(|gtids| (server.clone(), gtids)));
+            }
             SafeguardChange::Released(server) => {
                 safeguards.held_back.remove(server);
             }

@@ -101,7 +101,9 @@ impl Command {
                 | SafeguardChange::ChannelCa(..) => {
                     tagged(CAS_VERSION, v6::Command::Safeguard { by, number, change })
                 }
-                SafeguardChange::ArchiveGap(_) | SafeguardChange::Identified(..) => {
+                SafeguardChange::ArchiveGap(_)
+                | SafeguardChange::Identified(..)
+                | SafeguardChange::PromotedWithout(..) => {
                     seventh(v6::Command::Safeguard { by, number, change })
                 }
             },

@@ -27,6 +27,9 @@ pub(super) const CAS_VERSION: Version = Version(7);
 /// The cluster version from which a removed candidate's differences are kept.
 pub(crate) const DIFFERENCES_VERSION: Version = Version(7);
 
+/// The first version that records what a promotion has left out.
+pub(crate) const PROMOTION_FACTS_VERSION: Version = Version(7);
+
 /// A value that contains an applied state: a base, a checkpoint or the start of a log.
 pub(crate) trait State: Sized {
     type V1: DeserializeOwned + Into<Self>;

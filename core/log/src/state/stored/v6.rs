@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kingbus_base::version::Version;
-use kingbus_binlog::gtid::Uuid;
+use kingbus_binlog::gtid::{GtidSet, Uuid};
 use kingbus_protocol::accounts::AccountChange;
 use serde::{Deserialize, Serialize};
 
@@ -48,6 +48,7 @@ enum Field {
     FormerStreams(FormerStreams),
     SchemaParts(SchemaParts),
     DifferingUuids(BTreeMap<Server, Uuid>),
+    PromotedWithout(BTreeMap<Server, GtidSet>),
 }
 
 /// What a state and its base have in addition to version 2.
@@ -134,7 +135,8 @@ impl Field {
             | Field::SnapshotTables(_)
             | Field::FormerStreams(_)
             | Field::SchemaParts(_)
-            | Field::DifferingUuids(_) => Version(7),
+            | Field::DifferingUuids(_)
+            | Field::PromotedWithout(_) => Version(7),
         }
     }
 
@@ -155,6 +157,7 @@ impl Field {
             channel_cas,
             archive_gap,
             former_streams,
+            promoted_without,
         } = applied.catalog.safeguards.clone();
         let reasons = applied.catalog.cdc.earlier_reasons();
         let deliveries = applied.catalog.cdc.deliveries.iter();
@@ -183,6 +186,7 @@ impl Field {
             (!former_streams.is_empty()).then_some(Field::FormerStreams(former_streams)),
             (parts != SchemaParts::default()).then_some(Field::SchemaParts(parts)),
             (!differing_uuids.is_empty()).then_some(Field::DifferingUuids(differing_uuids)),
+            (!promoted_without.is_empty()).then_some(Field::PromotedWithout(promoted_without)),
         ];
         let fields: Vec<Field> = fields.into_iter().flatten().collect();
         assert!(
@@ -206,6 +210,7 @@ impl Field {
             Field::Unchecked(servers) => safeguards.unchecked = servers,
             Field::DifferingTables(servers) => safeguards.differing_tables = servers,
             Field::DifferingUuids(servers) => safeguards.differing_uuids = servers,
+            Field::PromotedWithout(servers) => safeguards.promoted_without = servers,
             Field::HeldBack(servers) => safeguards.held_back = servers,
             Field::SemiSyncExpected => safeguards.is_semi_sync_expected = true,
             Field::ServerCas(cas) => safeguards.server_cas = cas,
