@@ -199,17 +199,17 @@ impl Kind {
                 Warning,
                 "Once it has expired, kingbus cannot log in there. The next reconnection to the source then \
                  blocks semi-sync commits, and a candidate cannot be promoted.",
-                "Renew the server's certificate, and run `ALTER INSTANCE RELOAD TLS` there, or `FLUSH SSL` on \
-                 MariaDB. Replace a stored one with `kingbus source set` or `kingbus candidates add`.",
+                "Renew the server's certificate, and run `ALTER INSTANCE RELOAD TLS` there, or `FLUSH SSL` \
+                 on MariaDB. Replace a stored one with `kingbus source set` or `kingbus candidates add`.",
             ),
             Kind::PromotedTooEarly => (
                 "promoted-too-early",
                 Critical,
-                "kingbus does not follow that server, so its writes are not stored. Consumers and replicas of \
-                 kingbus can have rows that it does not.",
+                "kingbus does not follow that server, so its writes are not stored. Consumers and \
+                 replicas of kingbus can have rows that it does not.",
                 "Do not erase the server, and do not commit empty transactions. If the missing ones do not \
-                 conflict with its newer writes, run `kingbus replicas catch-up HOST:PORT --force` and `kingbus \
-                 source set --host HOST:PORT --force`. Otherwise, add a new stream for it.",
+                 conflict with its newer writes, run `kingbus replicas catch-up HOST:PORT --force` and \
+                 `kingbus source set --host HOST:PORT --force`. Otherwise, add a new stream for it.",
             ),
             Kind::InsecureConfig => (
                 "insecure-config",
@@ -410,9 +410,9 @@ impl Kind {
             Kind::EventsDisabled => (
                 "events-disabled",
                 Warning,
-                "MySQL disables replicated events, and they stay disabled after a promotion.",
-                "Run `ALTER EVENT ... ENABLE` on the source for each event that should run, and `ALTER \
-                 EVENT ... DISABLE` for the others.",
+                "MySQL disables replicated events, so their jobs have not run since the promotion.",
+                "Run the statements in this alert on the source. They keep each event's definer. For an \
+                 event that should not run, write DISABLE instead of ENABLE.",
             ),
             Kind::ArchiveCorrupt => (
                 "archive-corrupt",

@@ -63,7 +63,7 @@ impl Reconciler {
                     read_only.or_else(|| locked(topology, &source)),
                 );
                 add(Kind::SemiSyncLost, semi_sync_lost(topology, &source, seen));
-                let events = checks::disabled_events(seen).filter(|_| seen.is_writable());
+                let events = topology.disabled_events();
                 add(
                     Kind::EventsDisabled,
                     events.map(|check| format!("{source}: {}", check.text)),

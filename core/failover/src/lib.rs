@@ -17,6 +17,7 @@ mod alerts;
 mod checks;
 mod choice;
 mod early_promotion;
+mod events;
 mod hooks;
 mod integrity;
 mod lag;

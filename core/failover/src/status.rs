@@ -73,9 +73,7 @@ impl Reconciler {
                 Mismatch::Replaced,
             ));
         }
-        status
-            .source_warnings
-            .extend(source.and_then(|seen| checks::disabled_events(seen)));
+        status.source_warnings.extend(topology.disabled_events());
         status
             .source_warnings
             .extend(source.into_iter().flat_map(|seen| checks::unchecked(seen)));

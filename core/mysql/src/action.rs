@@ -11,6 +11,7 @@ use kingbus_log::state::verification::ChannelCa;
 use kingbus_source::Release;
 use serde::Serialize;
 
+use crate::events::Event;
 use crate::observation::{ENABLED, TIMEOUT, WAIT_COUNT, WAIT_NO_REPLICA, WAIT_POINT};
 
 /// The retry options of a channel that kingbus configures.
@@ -67,6 +68,7 @@ pub enum Action {
     Commit(Gtid),
     /// Make this member the primary of its replication group.
     ElectPrimary(Uuid),
+    EnableEvent(Event),
 }
 
 /// The threads of a channel.
@@ -193,6 +195,7 @@ impl Action {
                 change_source(channel, dialect, store, login_options(dialect, store))
             }
             Action::Remove(name) => format!("RESET {replica} ALL{}", dialect.channel(name)),
+            Action::EnableEvent(event) => event.alter("ENABLE"),
             Action::RotateBinlog => "FLUSH LOCAL BINARY LOGS".to_owned(),
             Action::ElectPrimary(uuid) => {
                 format!("SELECT group_replication_set_as_primary('{uuid}')")
@@ -367,6 +370,9 @@ impl fmt::Display for Action {
                 write!(f, "point channel {name:?} at this node")
             }
             Action::Remove(name) => write!(f, "remove channel {name:?}"),
+            Action::EnableEvent(Event { name, .. }) => {
+                write!(f, "enable the event {:?}.{:?}", name.0, name.1)
+            }
             Action::RotateBinlog => f.write_str("rotate the binlog"),
             Action::ElectPrimary(_) => f.write_str("elect it primary of its group"),
         }

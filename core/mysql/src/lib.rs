@@ -7,6 +7,7 @@
 
 mod action;
 mod conversation;
+mod events;
 mod gtid_wait;
 mod inexact;
 mod observation;
@@ -18,6 +19,7 @@ mod shared_settings;
 
 pub use action::{Action, Dialect, StoreAccount, Threads};
 pub use conversation::{Change, ChangeError, Conversation, Next, Unobserved, Visit, VisitResult};
+pub use events::{EVENTS_MAX, Event, EventStatus, Events};
 pub use gtid_wait::GtidWait;
 pub use inexact::{InexactColumn, Inexactness};
 pub use observation::{

@@ -14,6 +14,7 @@ use kingbus_source::Release;
 use serde::{Deserialize, Serialize};
 
 use crate::action::Dialect;
+use crate::events::Events;
 
 /// A semi-sync timeout from this value on outlasts any failover.
 pub const FOREVER_MS: u64 = 3_600_000;
@@ -72,6 +73,8 @@ pub struct Observation {
     pub disabled_events: Vec<String>,
     /// Some of the events that MariaDB's scheduler runs.
     pub enabled_events: Vec<String>,
+    /// All scheduled events, if they were requested. It has one more than the limit if some are left out.
+    pub events: Option<Events>,
     pub group: Option<Group>,
     /// The client sessions, oldest work first, if they were requested and the account may see them.
     pub sessions: Option<Vec<ClientSession>>,

@@ -6,6 +6,7 @@ use kingbus_binlog::gtid::Uuid;
 use kingbus_source::Reply;
 use serde::Serialize;
 
+use crate::events::{ALL_EVENTS, EVENTS_MAX, Events};
 use crate::observation::{Channel, Group, Lock, Observation, Subject};
 use crate::privileges::{Privilege, parse_grant};
 use crate::rows::{channel, modern, named, object_name, open_writes, options, pairs, session};
@@ -129,6 +130,8 @@ pub struct Details {
     pub liveness: bool,
     /// The names of the databases and tables.
     pub tables: bool,
+    /// All scheduled events.
+    pub events: bool,
 }
 
 /// A query about a server.
@@ -160,6 +163,7 @@ pub enum Question {
     Grants,
     Events,
     EnabledEvents,
+    AllEvents,
     Membership,
     Sessions,
     LockBinlogStatus,
@@ -189,7 +193,7 @@ impl Question {
     ];
 
     /// The other queries of an observation, in order.
-    pub(crate) const STATE: [Question; 21] = [
+    pub(crate) const STATE: [Question; 22] = [
         Question::Variables,
         Question::ZoneOffsets,
         Question::Persisted,
@@ -202,6 +206,7 @@ impl Question {
         Question::Gtids,
         Question::Events,
         Question::EnabledEvents,
+        Question::AllEvents,
         Question::Membership,
         Question::Sessions,
         Question::LockBinlogStatus,
@@ -273,6 +278,11 @@ impl Question {
                 return details
                     .tables
                     .then(|| format!("{} LIMIT {OBJECTS_MAX}", objects_query()));
+            }
+            Question::AllEvents => {
+                return details
+                    .events
+                    .then(|| format!("{ALL_EVENTS} LIMIT {}", EVENTS_MAX + 1));
             }
             Question::Grants => "SHOW GRANTS",
             Question::Events => EVENTS,
@@ -388,7 +398,7 @@ impl Question {
     fn optional_subject(self) -> Option<Subject> {
         Some(match self {
             Question::Persisted | Question::Misdated => Subject::PersistedVariables,
-            Question::Events | Question::EnabledEvents => Subject::Events,
+            Question::Events | Question::EnabledEvents | Question::AllEvents => Subject::Events,
             Question::Tables => Subject::Tables,
             Question::Membership => Subject::Membership,
             Question::Sessions | Question::OpenWrites => Subject::Transactions,
@@ -489,6 +499,7 @@ impl Question {
             Question::EnabledEvents => {
                 seen.enabled_events = firsts().map(|name| printable(name)).collect()
             }
+            Question::AllEvents => seen.events = Some(Events::parse(rows)?),
             Question::Membership => seen.group.as_mut()?.is_online = Some(true),
             Question::Sessions => {
                 seen.sessions = Some(rows.iter().map(|row| session(row)).collect::<Option<_>>()?)

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use kingbus_api::schema::SYSTEM_DATABASES;
-use kingbus_base::sql::identifier;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::failover_state::Server;
 use kingbus_source::Reply;
 
+use crate::events::{ALL_EVENTS, Events};
 use crate::observation::{ObjectName, Observation};
 use crate::questions::{Details, Question, objects_query};
 use crate::rows::object_name;
@@ -191,26 +191,11 @@ impl Session<'_> {
         &mut self,
         seen: &Observation,
     ) -> Result<Vec<String>, SessionError> {
-        let keyword = seen.release().event_replica_keyword();
-        let statement = |row: Vec<String>| {
-            let [database, name, definer] = <[String; 3]>::try_from(row).ok()?;
-            // The event would otherwise get this account as its definer. A role has no host.
-            let definer = match definer.rsplit_once('@').unwrap_or((&definer, "")) {
-                (role, "") => identifier(role),
-                (user, host) => format!("{}@{}", identifier(user), identifier(host)),
-            };
-            let [database, name] = [database, name].map(|name| identifier(&name));
-            Some(format!(
-                "ALTER DEFINER = {definer} EVENT {database}.{name} DISABLE ON {keyword}"
-            ))
-        };
-        let query = "SELECT EVENT_SCHEMA, EVENT_NAME, DEFINER FROM information_schema.events \
-            WHERE STATUS = 'ENABLED'";
-        Ok(self
-            .rows(query)?
-            .into_iter()
-            .filter_map(statement)
-            .collect())
+        let clause = format!("DISABLE ON {}", seen.release().event_replica_keyword());
+        let rows = self.rows(&format!("{ALL_EVENTS} WHERE STATUS = 'ENABLED'"))?;
+        let events = Events::parse(&rows)
+            .ok_or_else(|| SessionError::unreadable(self.server, "its events"))?;
+        Ok(events.all.iter().map(|one| one.alter(&clause)).collect())
     }
 
     /// Keeps every other command from changing the server, until this session ends. A session can take the

@@ -6,7 +6,7 @@ use kingbus_harness::check::{assert_same_data, wait_same_executed};
 use kingbus_harness::dump::Dump;
 use kingbus_harness::kingbus::SERVER_UUID;
 use kingbus_harness::matrix::Versions;
-use kingbus_harness::mysqld::{Server, Version};
+use kingbus_harness::mysqld::{REPL, Server, Version};
 use kingbus_harness::ports;
 use kingbus_harness::proxy::Mode;
 use kingbus_harness::replica_set::{
@@ -72,9 +72,9 @@ fn switchovers_move_the_writers_and_lose_nothing() {
         ["other"],
         "only the channel from kingbus is removed"
     );
-    set.wait_alert("events-disabled", "shop.nightly");
-    assert_contains(&set.succeeds(&["candidates"]), &["shop.nightly"]);
-    second.run(&["ALTER EVENT shop.nightly ENABLE"]);
+    let alert = set.wait_alert("events-disabled", "`shop`.`nightly`");
+    assert_contains(&set.succeeds(&["candidates"]), &["`shop`.`nightly`"]);
+    second.run(&[alert.split_once("run: ").expect("statements").1]);
     set.wait_cleared(&["events-disabled"]);
 
     // The promotion is executed, but kingbus does not learn that from the reply.
@@ -149,4 +149,55 @@ fn channels(server: &Server) -> Vec<String> {
     rows.iter()
         .filter_map(|row| row.get("Channel_Name"))
         .collect()
+}
+
+#[test]
+fn slow_events_that_ran_on_the_source_run_on_its_successor() {
+    let layout = Layout {
+        versions: Versions::all(Version::V8_4),
+        ..Layout::PAIR
+    };
+    let set = ReplicaSet::start("events", layout);
+    let event = |name: &str, status: &str| {
+        format!("CREATE DEFINER = jobs EVENT jobs.{name} ON SCHEDULE EVERY 1 DAY {status} DO DO 1")
+    };
+    for server in &set.servers {
+        server.run(&["SET GLOBAL event_scheduler = ON"]);
+    }
+    set.servers[0].run(&[
+        &format!("GRANT SET_ANY_DEFINER ON *.* TO {REPL}"),
+        "CREATE DATABASE jobs",
+        "CREATE USER jobs",
+        "GRANT ALL ON jobs.* TO jobs",
+        "SET sql_mode = 'PIPES_AS_CONCAT'",
+        &event("`it's nightly`", "ENABLE"),
+        &event("cleanup", "DISABLE"),
+        &event("report", "ENABLE"),
+    ]);
+    set.succeeds(&[
+        "failover",
+        "enable",
+        "--after",
+        "60s",
+        "--promote",
+        "--attach-old-source",
+    ]);
+    set.wait_ready(1);
+    set.servers[0].run(&["ALTER DEFINER = jobs EVENT jobs.report DISABLE"]);
+
+    let enabled = |at: usize| {
+        set.servers[at].rows::<String>(
+            "SELECT CONCAT_WS(' ', EVENT_NAME, DEFINER, SQL_MODE) FROM information_schema.events \
+             WHERE STATUS = 'ENABLED'",
+        )
+    };
+    for (old, new) in [(0, 1), (1, 0)] {
+        set.wait_ready(new);
+        set.succeeds(&["switchover"]);
+        wait::until("only the new source runs an event", || {
+            (!enabled(new).is_empty() && enabled(old).is_empty()).then_some(())
+        });
+        assert_eq!(enabled(new), ["it's nightly jobs@% PIPES_AS_CONCAT"]);
+        set.wait_cleared(&["events-disabled"]);
+    }
 }

@@ -231,6 +231,7 @@ impl<S: Subject> Player<S> {
             details: Details {
                 liveness: false,
                 tables: true,
+                events: true,
                 sessions: true,
                 misdated: true,
                 follows_upgrade: true,

@@ -201,22 +201,12 @@ pub(crate) fn candidate(topology: Topology<'_>, server: &Server) -> Checks {
                 .warn(CheckCode::Settings, format!("It {setting}."));
         }
     }
-    checker.checks.warnings.extend(disabled_events(seen));
+    checker
+        .checks
+        .warnings
+        .extend(topology.events_left_to_operator(seen));
     checker.checks.warnings.extend(unchecked(seen));
     checker.checks
-}
-
-/// Returns a warning about scheduled events that do not run on this server.
-pub(crate) fn disabled_events(seen: &Observation) -> Option<Check> {
-    (!seen.disabled_events.is_empty()).then(|| Check {
-        code: CheckCode::Events,
-        text: format!(
-            "Replicated scheduled events stay disabled until you run ALTER EVENT ... ENABLE on the new \
-             source: {}.",
-            seen.disabled_events.join(", ")
-        ),
-        forceable: true,
-    })
 }
 
 /// Returns a warning for each check whose query failed.

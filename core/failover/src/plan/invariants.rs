@@ -53,6 +53,10 @@ impl Planner<'_> {
                     && (seen.is_fenced() || seen.is_on("offline_mode")),
                 "waiting commits are released only on a former source that is fenced or offline: {server}"
             ),
+            Action::EnableEvent(_) => assert!(
+                *server == self.source() && !self.view.is_changing_source(),
+                "events are enabled only on the source, after its promotion: {server}"
+            ),
             Action::ElectPrimary(_) => assert!(
                 self.phase_towards(server) == Some(Phase::Fencing),
                 "only the target of a switchover is elected: {server}"

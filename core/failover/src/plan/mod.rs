@@ -5,6 +5,7 @@
 
 pub(crate) mod conditions;
 mod drift;
+mod events;
 mod fallback;
 mod fence;
 mod invariants;
@@ -148,10 +149,12 @@ impl<'a> Planner<'a> {
         }
         if !is_canceled && self.view.source().is_some() && self.view.manages_servers() {
             self.record_quarantines();
+            self.record_events();
             self.advance();
             self.correct_drift();
             if self.is_calm() && self.next.is_none() {
                 self.redate_variables();
+                self.enable_events();
             }
         }
         self.refuse_request();

@@ -198,6 +198,7 @@ impl Planner<'_> {
             misdated: self.watch(server).is_some_and(|watch| !watch.is_redated),
             follows_upgrade: self.state.follows_upgrade,
             tables: self.needs_tables(server),
+            events: is_source && !self.view.is_changing_source(),
         }
     }
 

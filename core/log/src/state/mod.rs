@@ -19,6 +19,7 @@ pub mod safeguards;
 pub mod schemas;
 pub mod scn;
 pub mod search;
+pub mod source_events;
 pub mod stale_tables;
 pub(crate) mod stored;
 pub mod streams;

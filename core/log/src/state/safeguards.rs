@@ -10,6 +10,7 @@ use super::catalog::{Catalog, SourceDefinition};
 use super::failover_state::{CANDIDATES_MAX, FailoverChange, Server};
 use super::former_streams::FormerStreams;
 use super::intents::Cause;
+use super::source_events::SourceEvents;
 use super::stored::{DIFFERENCES_VERSION, PROMOTION_FACTS_VERSION};
 use super::verification::{CaKey, ChannelCa, ServerCa};
 
@@ -52,6 +53,8 @@ pub struct Safeguards {
     /// The stored transactions that each server was missing when another tool promoted it. Having their GTIDs
     /// later does not prove that it has their rows.
     pub promoted_without: BTreeMap<Server, GtidSet>,
+    /// `None` if the source has no scheduled events, or too many.
+    pub source_events: Option<SourceEvents>,
 }
 
 pub const DIFFERING_TABLES_MAX: usize = 16;
@@ -101,6 +104,7 @@ pub enum SafeguardChange {
     /// Records the UUID of a server that differs, or gives it the differences of its former address.
     Identified(Server, Uuid),
     PromotedWithout(Server, Option<GtidSet>),
+    SourceEvents(Option<SourceEvents>),
 }
 
 impl Safeguards {
@@ -326,6 +330,7 @@ impl Catalog {
                 all.retain(|other, _| known.contains(other) && other != server);
                 all.extend(gtids.clone().map(|gtids| (server.clone(), gtids)));
             }
+            SafeguardChange::SourceEvents(events) => safeguards.source_events.clone_from(events),
             SafeguardChange::Released(server) => {
                 safeguards.held_back.remove(server);
             }

@@ -103,7 +103,8 @@ impl Command {
                 }
                 SafeguardChange::ArchiveGap(_)
                 | SafeguardChange::Identified(..)
-                | SafeguardChange::PromotedWithout(..) => {
+                | SafeguardChange::PromotedWithout(..)
+                | SafeguardChange::SourceEvents(_) => {
                     seventh(v6::Command::Safeguard { by, number, change })
                 }
             },

@@ -21,6 +21,7 @@ use crate::state::failover_state::{FailoverChange, PolicyUpdate, Server};
 use crate::state::former_streams::FormerStreams;
 use crate::state::safeguards::{Quarantine, SafeguardChange, Safeguards};
 use crate::state::schemas::{NewSchemas, SchemaParts};
+use crate::state::source_events::SourceEvents;
 use crate::state::stale_tables::EarlierReasons;
 use crate::state::streams::RegistryChange;
 use crate::state::verification::{ChannelCa, ServerCa};
@@ -49,6 +50,7 @@ enum Field {
     SchemaParts(SchemaParts),
     DifferingUuids(BTreeMap<Server, Uuid>),
     PromotedWithout(BTreeMap<Server, GtidSet>),
+    SourceEvents(SourceEvents),
 }
 
 /// What a state and its base have in addition to version 2.
@@ -136,7 +138,8 @@ impl Field {
             | Field::FormerStreams(_)
             | Field::SchemaParts(_)
             | Field::DifferingUuids(_)
-            | Field::PromotedWithout(_) => Version(7),
+            | Field::PromotedWithout(_)
+            | Field::SourceEvents(_) => Version(7),
         }
     }
 
@@ -158,6 +161,7 @@ impl Field {
             archive_gap,
             former_streams,
             promoted_without,
+            source_events,
         } = applied.catalog.safeguards.clone();
         let reasons = applied.catalog.cdc.earlier_reasons();
         let deliveries = applied.catalog.cdc.deliveries.iter();
@@ -187,6 +191,7 @@ impl Field {
             (parts != SchemaParts::default()).then_some(Field::SchemaParts(parts)),
             (!differing_uuids.is_empty()).then_some(Field::DifferingUuids(differing_uuids)),
             (!promoted_without.is_empty()).then_some(Field::PromotedWithout(promoted_without)),
+            source_events.map(Field::SourceEvents),
         ];
         let fields: Vec<Field> = fields.into_iter().flatten().collect();
         assert!(
@@ -211,6 +216,7 @@ impl Field {
             Field::DifferingTables(servers) => safeguards.differing_tables = servers,
             Field::DifferingUuids(servers) => safeguards.differing_uuids = servers,
             Field::PromotedWithout(servers) => safeguards.promoted_without = servers,
+            Field::SourceEvents(events) => safeguards.source_events = Some(events),
             Field::HeldBack(servers) => safeguards.held_back = servers,
             Field::SemiSyncExpected => safeguards.is_semi_sync_expected = true,
             Field::ServerCas(cas) => safeguards.server_cas = cas,

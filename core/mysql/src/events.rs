@@ -1,0 +1,95 @@
+//! Lists scheduled events, and changes their status without changing their definer.
+
+use kingbus_base::sql::identifier;
+use kingbus_log::state::source_events::EventName;
+use kingbus_source::Release;
+use serde::{Deserialize, Serialize};
+
+use crate::observation::Observation;
+
+/// The events of a server with more are not recorded. Their names must fit in one Raft entry.
+pub const EVENTS_MAX: usize = 2_000;
+
+pub(crate) const ALL_EVENTS: &str = "SELECT EVENT_SCHEMA, EVENT_NAME, DEFINER, STATUS, \
+    @@GLOBAL.event_scheduler FROM information_schema.events";
+
+/// The scheduled events of a server.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Events {
+    pub all: Vec<Event>,
+    pub is_scheduler_on: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Event {
+    pub name: EventName,
+    /// `user@host`, or a role.
+    pub definer: String,
+    pub status: EventStatus,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum EventStatus {
+    Enabled,
+    Disabled,
+    /// It is disabled because it was created or changed through replication.
+    Replicated,
+}
+
+impl Events {
+    /// Parses the result of [`ALL_EVENTS`].
+    pub(crate) fn parse(rows: &[Vec<String>]) -> Option<Events> {
+        let mut events = Events::default();
+        for row in rows {
+            let [database, name, definer, status, scheduler] = row.as_slice() else {
+                return None;
+            };
+            events.is_scheduler_on = scheduler == "ON";
+            events.all.push(Event {
+                name: (database.clone(), name.clone()),
+                definer: definer.clone(),
+                status: match status.as_str() {
+                    "ENABLED" => EventStatus::Enabled,
+                    "DISABLED" => EventStatus::Disabled,
+                    _ => EventStatus::Replicated,
+                },
+            });
+        }
+        Some(events)
+    }
+
+    pub fn with_status(&self, status: EventStatus) -> impl Iterator<Item = &Event> {
+        self.all.iter().filter(move |event| event.status == status)
+    }
+}
+
+impl Event {
+    /// Returns the statement that applies a clause such as `ENABLE`. Without `DEFINER`, the account that
+    /// runs it would become the definer.
+    pub fn alter(&self, clause: &str) -> String {
+        let definer = match self.definer.rsplit_once('@').unwrap_or((&self.definer, "")) {
+            (role, "") => identifier(role),
+            (user, host) => format!("{}@{}", identifier(user), identifier(host)),
+        };
+        let [database, name] = [&self.name.0, &self.name.1].map(|name| identifier(name));
+        format!("ALTER DEFINER = {definer} EVENT {database}.{name} {clause}")
+    }
+}
+
+impl Observation {
+    /// Returns the privilege that [`can_set_definer`](Self::can_set_definer) looks for on this server.
+    pub fn definer_privilege(&self) -> &'static str {
+        match self.release() {
+            _ if self.is_mariadb() => "SET USER",
+            release if release >= Release([8, 2, 0]) => "SET_ANY_DEFINER",
+            release if release.has_dynamic_privileges() => "SET_USER_ID",
+            _ => "SUPER",
+        }
+    }
+
+    /// Whether the account may name another one as a definer.
+    pub fn can_set_definer(&self) -> bool {
+        let names = ["ALL PRIVILEGES", "SUPER", self.definer_privilege()];
+        names.iter().any(|name| self.privileges.contains(*name))
+    }
+}
