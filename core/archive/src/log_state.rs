@@ -24,6 +24,8 @@ pub struct LogState {
     pub executed: GtidSet,
     /// Whether the source is connected.
     pub is_streaming: bool,
+    /// The source's `VERSION()`.
+    pub source_version: Option<String>,
     /// The number of the last transaction that the Raft log records as archived.
     pub archived: Option<u64>,
 }
@@ -39,6 +41,7 @@ impl From<&Status> for LogState {
             current_file: status.binlog.file.clone(),
             executed: status.executed.clone(),
             is_streaming: status.source.state == SourceState::Streaming,
+            source_version: status.source.version.clone(),
             archived: archive.map(|known| known.scn.number()),
         }
     }

@@ -179,8 +179,14 @@ impl Conversation {
 
     /// Adds the durability and expiry settings to the observation.
     pub fn include_settings(&mut self) {
-        self.steps
-            .extend([Question::Settings, Question::RdsRetention].map(Step::Ask));
+        self.steps.extend(
+            [
+                Question::Settings,
+                Question::RdsRetention,
+                Question::Account,
+            ]
+            .map(Step::Ask),
+        );
     }
 
     /// Returns what to do next.

@@ -26,7 +26,8 @@ pub use observation::{
     CATCH_UP_CHANNEL, ENABLED, REPLICA_ENABLED, TIMEOUT, WAIT_NO_REPLICA, WAIT_POINT,
 };
 pub use observation::{
-    Channel, ClientSession, FOREVER_MS, Group, Lock, ObjectName, Observation, OpenWrites, Subject,
+    Channel, ClientSession, FOREVER_MS, Group, Lock, Login, ObjectName, Observation, OpenWrites,
+    Subject,
 };
 pub use privileges::Privilege;
 pub use questions::SESSIONS_MAX;

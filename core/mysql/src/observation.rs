@@ -36,6 +36,8 @@ pub struct Observation {
     pub uuid: Uuid,
     /// `CURRENT_USER()`.
     pub account: String,
+    /// How that account logs in, if the settings were requested.
+    pub login: Option<Login>,
     /// What is wrong with its certificate, although a cached login has succeeded. The shell sets it.
     pub certificate_risk: Option<String>,
     /// Changes whenever the server restarts.
@@ -87,6 +89,15 @@ pub struct Observation {
     pub objects: Option<BTreeSet<ObjectName>>,
     /// What could not be read, each with the error.
     pub unchecked: BTreeMap<Subject, String>,
+}
+
+/// What can end an account's logins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Login {
+    /// Whether it uses `mysql_native_password`, which MySQL 8.4 disables.
+    pub is_native: bool,
+    /// After how many days its password expires, or 0.
+    pub lifetime_days: u32,
 }
 
 /// The name of a database or a table, in lower case.

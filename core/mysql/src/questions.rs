@@ -9,7 +9,9 @@ use serde::Serialize;
 use crate::events::{ALL_EVENTS, EVENTS_MAX, Events};
 use crate::observation::{Channel, Group, Lock, Observation, Subject};
 use crate::privileges::{Privilege, parse_grant};
-use crate::rows::{channel, modern, named, object_name, open_writes, options, pairs, session};
+use crate::rows::{
+    channel, login, modern, named, object_name, open_writes, options, pairs, session,
+};
 use crate::session::is_user_database;
 use crate::{LOCK_WAIT_TIMEOUT, printable};
 
@@ -57,7 +59,7 @@ const SETTINGS: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('sync_binl
     'innodb_flush_log_at_trx_commit', 'binlog_expire_logs_seconds', 'binlog_expire_logs_auto_purge', \
     'expire_logs_days', 'binlog_space_limit', 'max_binlog_total_size', 'log_bin_basename', 'basedir', \
     'aurora_version', 'cloudsql_iam_authentication', 'aad_auth_only', 'thread_handling', 'extra_port', \
-    'extra_max_connections')";
+    'extra_max_connections', 'default_password_lifetime')";
 
 /// The setting of RDS and Aurora that replaces the expiry. It is among the variables if it could be read.
 pub const RDS_RETENTION: &str = "binlog retention hours";
@@ -179,6 +181,8 @@ pub enum Question {
     /// The variables that only `kingbus doctor` needs.
     Settings,
     RdsRetention,
+    /// The plugin and the password policy of this account.
+    Account,
 }
 
 impl Question {
@@ -256,6 +260,7 @@ impl Question {
             Question::Variables => VARIABLES,
             Question::ZoneOffsets => return zone_offsets_query(&seen.variables),
             Question::Settings => SETTINGS,
+            Question::Account => "SHOW CREATE USER CURRENT_USER()",
             Question::RdsRetention => {
                 let is_rds = seen.variable("basedir").contains("/rdsdbbin/")
                     || seen
@@ -370,7 +375,7 @@ impl Question {
                 group.is_online = Some(false)
             }
             (Question::Identity, _) if code == UNKNOWN_VARIABLE => {}
-            (Question::RdsRetention | Question::ZoneOffsets, _) => {}
+            (Question::RdsRetention | Question::ZoneOffsets | Question::Account, _) => {}
             // A server without user-level locks can still be observed.
             (
                 Question::Admission | Question::LockBinlogStatus | Question::UnlockBinlogStatus,
@@ -453,6 +458,7 @@ impl Question {
                 seen.status = pairs(rows)?;
                 seen.boot = seen.status.get("uptime")?.parse::<i128>().ok()? as i64;
             }
+            Question::Account => seen.login = firsts().next().map(|row| login(row, seen)),
             Question::MariadbBoot => seen.boot = firsts().next()?.parse().ok()?,
             Question::Persisted => {
                 // The server keeps and ignores the variables of the other semi-sync plugin.

@@ -6,7 +6,7 @@ use kingbus_binlog::gtid::{GtidSet, Uuid};
 use kingbus_log::state::verification::ChannelCa;
 
 use crate::action::{CONNECT_RETRY, RETRY_COUNT};
-use crate::observation::{Channel, ClientSession, ObjectName, OpenWrites};
+use crate::observation::{Channel, ClientSession, Login, ObjectName, Observation, OpenWrites};
 use crate::{printable, without_literals};
 
 /// `ER_ACCESS_DENIED_ERROR`, as a channel's status shows it.
@@ -127,6 +127,19 @@ pub(crate) fn channel(row: &NamedRow<'_>) -> Option<Channel> {
         }
     }
     Some(channel)
+}
+
+/// Parses the result of `SHOW CREATE USER`.
+pub(crate) fn login(statement: &str, seen: &Observation) -> Login {
+    let lifetime = match statement.split_once(" PASSWORD EXPIRE INTERVAL ") {
+        Some((_, rest)) => rest.split(' ').next().unwrap_or_default(),
+        None if statement.contains(" PASSWORD EXPIRE NEVER") => "0",
+        None => seen.variable("default_password_lifetime"),
+    };
+    Login {
+        is_native: statement.contains(" IDENTIFIED WITH 'mysql_native_password'"),
+        lifetime_days: lifetime.parse().unwrap_or(0),
+    }
 }
 
 /// Parses a row of [`objects_query`](crate::questions::objects_query).

@@ -58,6 +58,13 @@ pub struct Target {
 }
 
 impl Target {
+    /// Returns the series to which a server must be upgraded between loading a backup of this release and
+    /// applying the binlog. A backup loads only into its own series.
+    pub fn upgrade_after(&self, backup: Release) -> Option<String> {
+        let (major, minor) = self.release.map(series).filter(|of| *of > series(backup))?;
+        Some(format!("{major}.{minor}"))
+    }
+
     /// Fails unless the binlog leads from a backup with these transactions to the target.
     pub fn check_way_from(&self, backup: &GtidSet) -> Result<(), RestoreError> {
         let blockers = [

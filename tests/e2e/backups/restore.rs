@@ -193,3 +193,34 @@ fn slow_interrupted_load_is_never_rolled_forward() {
         .run(&restore)
         .expect(1, "If a load was interrupted");
 }
+
+#[test]
+fn slow_restore_crosses_an_upgrade_of_the_source_in_two_stages() {
+    let mut stage = Stage::start("backup-upgrade", Version::V8_0, "");
+    let name = stage.back_up("");
+    let mut spare = stage.empty_server("spare");
+    stage.write(&["INSERT INTO shop.orders (item) VALUES ('rice')"]);
+    stage.source.upgrade(Version::V8_4);
+    stage.write(&["INSERT INTO shop.orders (item) VALUES ('salt')"]);
+    let expected = orders(&stage.source);
+    stage.write(&["DROP TABLE shop.orders"]);
+    stage.wait_alerts(&["recovery-gap"]);
+
+    let restore = format!(
+        "restore {} --before-statement 'DROP TABLE orders' --yes",
+        host(&spare)
+    );
+    let next = format!("again with --backup {name} and without --from-backup");
+    (stage.operator.run(&format!("{restore} --from-backup")))
+        .expect(3, "start 8.4 on its data directory")
+        .expect(3, &next);
+    let resume = format!("{restore} --backup {name}");
+    stage.operator.run(&resume).expect(1, "Use 8.4 or later");
+    spare.upgrade(Version::V8_4);
+    stage.operator.run(&resume).expect(0, "Verified");
+    assert_eq!(orders(&spare), expected);
+
+    stage.operator = Operator::of(&stage.scratch, stage.node(), Version::V8_4);
+    stage.back_up("");
+    stage.wait_alerts(&[]);
+}

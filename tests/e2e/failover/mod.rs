@@ -15,6 +15,7 @@ mod operator_safety;
 mod ordinary_servers;
 mod randomized;
 mod switchover;
+mod upgrade;
 
 use kingbus_harness::mysqld::Server;
 use kingbus_harness::replica_set::{ReplicaSet, connect_as_app};

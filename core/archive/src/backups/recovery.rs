@@ -5,6 +5,7 @@ use std::sync::Arc;
 use kingbus_api::alert::Kind;
 use kingbus_api::answers::{ArchiveState, UsableBackups};
 use kingbus_binlog::gtid::GtidSet;
+use kingbus_source::Release;
 
 use super::{Backup, BackupWarning, Backups, DrillVerdict, ListedBackup};
 use crate::{Contents, Corruption, LogState, Manifest, ObjectKind, ObjectName};
@@ -284,7 +285,7 @@ impl<'a> Recovery<'a> {
             "drill_interval",
         );
         let all = [
-            (Kind::RecoveryGap, self.gap()),
+            (Kind::RecoveryGap, self.gap().or_else(|| self.upgrade())),
             (Kind::ExpiryBlocked, blocked),
             (Kind::BackupOverdue, backup),
             (Kind::DrillOverdue, drill),
@@ -322,6 +323,24 @@ impl<'a> Recovery<'a> {
         Some(format!(
             "The newest backup, {name}, cannot be rolled forward: {reason}."
         ))
+    }
+
+    /// Describes an upgrade of the source that every restore would have to repeat halfway.
+    fn upgrade(&self) -> Option<String> {
+        let series = |version: &str| {
+            let Release([major, minor, _]) = Release::of(version);
+            (major, minor)
+        };
+        let source = self.log?.source_version.as_deref()?;
+        let newest = &self.usable().next_back()?.backup;
+        let version = newest.server_version.as_deref()?;
+        (series(version) < series(source)).then(|| {
+            format!(
+                "The newest backup, {}, is from version {version}, and the source runs {source}. A restore \
+                 needs both versions, and a drill is not possible.",
+                newest.name
+            )
+        })
     }
 
     /// A backup within `keep_s` needs a little binlog from before it was finished, which is no problem.

@@ -278,8 +278,13 @@ impl Checker<'_> {
             }
         }
         if series(&seen.version) != series(&source.version) {
+            let consequence = if series(&seen.version) > series(&source.version) {
+                "After its promotion, no server of the older series can replicate."
+            } else {
+                "Replication to an older series is not supported. Upgrade it."
+            };
             let text = format!(
-                "Runs {}, and the source {}. Replication to an older series is not supported.",
+                "Runs {}, and the source {}. {consequence}",
                 seen.version, source.version
             );
             checks.warn(CheckCode::Version, text);

@@ -5,6 +5,7 @@ use kingbus_api::failover::{CandidateStatus, CheckCode, FailoverStatus, Fence};
 use kingbus_api::standby;
 use kingbus_api::states::Commits;
 use kingbus_api::status::SourceStatus;
+use kingbus_base::sql;
 use kingbus_mysql::{FOREVER_MS, Observation};
 use kingbus_protocol::encryption::SslMode;
 use kingbus_source::Failure;
@@ -37,6 +38,7 @@ pub(super) fn check_source(
     let Some(seen) = check_binlog(report, &source.observed) else {
         return;
     };
+    check_account(report, seen);
     let format = seen.variable("binlog_format");
     if format != "ROW" {
         let text = format!("binlog_format is {format}, so consumers do not get row changes.");
@@ -89,6 +91,39 @@ pub(super) fn check_source(
         ),
     }
     report.otherwise_ok("semi-sync", "Commits wait until a quorum has them on disk.");
+}
+
+fn check_account(report: &mut Report, seen: &Observation) {
+    let Some(login) = seen.login else {
+        return;
+    };
+    let (user, host) = seen
+        .account
+        .rsplit_once('@')
+        .unwrap_or((&seen.account, "%"));
+    let account = sql::account(user, host);
+    // MySQL 5.7 has no other plugin that 8.4 keeps.
+    if login.is_native && !seen.is_mariadb() && seen.release().has_dynamic_privileges() {
+        let text = format!(
+            "{account} uses mysql_native_password, so kingbus could not log in to a server that is upgraded \
+             to MySQL 8.4 or later."
+        );
+        let fix = format!(
+            "Run `ALTER USER {account} IDENTIFIED WITH caching_sha2_password BY 'its password'`."
+        );
+        report.warn("account", text, &fix);
+    }
+    if login.lifetime_days > 0 {
+        let text = format!(
+            "The password of {account} expires {} days after it was set. The next reconnection then blocks \
+             semi-sync commits.",
+            login.lifetime_days
+        );
+        let fix =
+            format!("Rotate it in time, or run `ALTER USER {account} PASSWORD EXPIRE NEVER`.");
+        report.warn("account", text, &fix);
+    }
+    report.otherwise_ok("account", "kingbus's password does not expire.");
 }
 
 fn semi_sync(report: &mut Report, seen: &Observation, status: &SourceStatus) {

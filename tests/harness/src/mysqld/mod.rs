@@ -130,6 +130,13 @@ impl Server {
         server
     }
 
+    /// Restarts the server with a later version on the same data.
+    pub fn upgrade(&mut self, version: Version) {
+        self.stop();
+        self.version = version;
+        self.resume();
+    }
+
     /// Restarts the server on the same port after [`stop`](Self::stop) or [`kill`](Self::kill).
     /// Variables set with `SET PERSIST` take precedence over its flags.
     pub fn resume(&mut self) {

@@ -121,10 +121,25 @@ impl<'a> Job<'a> {
         })
     }
 
+    /// Returns the series that the binlog needs, if that is later than the backup's. The job can then only
+    /// load the backup.
+    pub(super) fn stop_for_upgrade(&mut self, backup: &Backup) -> Option<String> {
+        let series = self.target.upgrade_after(release_of(backup))?;
+        self.target.release = None;
+        Some(series)
+    }
+
     /// Fails unless this dump or clone can be loaded into the server, and rolled forward.
     pub(crate) fn check_load(&self, bucket: &Bucket, backup: &Backup) -> Result<()> {
         let release = release_of(backup);
         self.target.check_way_from(&backup.gtids)?;
+        if let Some(series) = self.target.upgrade_after(release) {
+            bail!(
+                "{} is from before the source's upgrade to {series}, so no one server can both load it and \
+                 apply the binlog. Take a new backup.",
+                backup.name
+            );
+        }
         let check_empty = || {
             self.access
                 .session(|mut server| Ok(load::check_empty(&mut server, &self.target, release)?))

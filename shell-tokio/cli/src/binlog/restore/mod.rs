@@ -164,6 +164,18 @@ impl RestoreArgs {
         )?;
         job.backup = Some(backup.clone());
         job.doubts = doubts;
+        let next_stage = job.stop_for_upgrade(&backup).map(|series| {
+            format!(
+                "The binlog after this backup needs version {series}. Stop the server, and start {series} on \
+                 its data directory, one series at a time. Then run this command again {}.",
+                job.resume_options()
+            )
+        });
+        if let Some(text) = &next_stage {
+            note(&format!(
+                "This restore has two stages, and first only loads the backup. {text}"
+            ));
+        }
         job.check_load(&bucket, &backup)?;
         export.inspect(|file| file.check_names(&job));
         let accounts = if backup.method == Method::Clone {
@@ -190,6 +202,9 @@ impl RestoreArgs {
         ));
         job.load(&bucket, &backup)?;
         note(&format!("Loaded {}.", backup.name));
+        if let Some(text) = next_stage {
+            return Err(Incomplete(format!("The server is not at the target yet. {text}")).into());
+        }
         job.check().with_context(|| {
             format!(
                 "The backup is loaded. Correct this, and run the command again {}",
