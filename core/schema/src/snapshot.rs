@@ -55,7 +55,9 @@ pub struct Snapshot {
     pub(crate) listed: Vec<Name>,
     unread: Vec<Name>,
     /// The tables read so far, each with its DDL.
-    pub(crate) tables: Vec<(Name, String)>,
+    pub(crate) tables: Vec<(Name, Arc<str>)>,
+    /// Each DDL once. It does not name the database, so tenants share it.
+    texts: BTreeSet<Arc<str>>,
     text_bytes: usize,
     batch_tables: usize,
 }
@@ -136,6 +138,7 @@ impl Snapshot {
             listed: Vec::new(),
             unread: Vec::new(),
             tables: Vec::new(),
+            texts: BTreeSet::new(),
             text_bytes: 0,
             batch_tables: BATCH_TABLES_MAX,
         }
@@ -191,7 +194,14 @@ impl Snapshot {
             other => other?,
         };
         if let (Some(name), Some((_, text))) = (self.unread.pop(), pairs(rows).pop()) {
-            self.text_bytes += text.len();
+            let text = self
+                .texts
+                .get(&*text)
+                .cloned()
+                .unwrap_or_else(|| text.into());
+            if self.texts.insert(text.clone()) {
+                self.text_bytes += text.len();
+            }
             self.tables.push((name, text));
         }
         match self.text_bytes > TEXT_BYTES_MAX {

@@ -129,7 +129,7 @@ impl History {
         flavor: Flavor,
         folds_case: bool,
         databases: &[(String, String)],
-        tables: &[(Name, String)],
+        tables: &[(Name, impl AsRef<str>)],
     ) {
         let number = self.until + 1;
         self.folds_case = folds_case;
@@ -154,7 +154,7 @@ impl History {
         self.databases = Arc::new(databases.collect());
         for (name, text) in tables {
             let statement = Statement {
-                text: text.into(),
+                text: text.as_ref().into(),
                 author: Author::Server,
                 flavor,
                 ..Statement::default()
