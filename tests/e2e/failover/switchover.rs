@@ -201,3 +201,17 @@ fn slow_events_that_ran_on_the_source_run_on_its_successor() {
         set.wait_cleared(&["events-disabled"]);
     }
 }
+
+#[test]
+fn slow_candidate_from_before_semi_sync_is_not_promoted_without_it() {
+    let set = ReplicaSet::start("asynchronous-candidate", Layout::PAIR);
+    let add = ["candidates", "add", &set.address(1)];
+    set.succeeds(&[&add[..], &["--semi-sync=false"]].concat());
+    set.wait_check(1, "blockers", "semi_sync");
+    let advice = format!("candidates add {} --semi-sync", set.address(1));
+    assert_contains(&set.fails(&["switchover"]), &[&advice]);
+    set.succeeds(&Vec::from_iter(advice.split(' ')));
+    set.wait_ready(1);
+    set.succeeds(&["switchover"]);
+    assert!(is_on(&set.servers[1], "rpl_semi_sync_source_enabled"));
+}

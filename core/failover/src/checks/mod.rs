@@ -448,9 +448,12 @@ impl Checker<'_> {
             self.checks.warn(CheckCode::SemiSync, text);
         }
         if is_used && self.topology.wanted_semi_sync(self.server).is_none() {
-            let text =
-                "Was added with --semi-sync=false, so its commits would not wait for kingbus.";
-            self.checks.warn(CheckCode::SemiSync, text.to_owned());
+            let text = format!(
+                "Is configured without semi-sync, so its commits would not wait for kingbus. Run `kingbus \
+                 candidates add {} --semi-sync`.",
+                self.server
+            );
+            self.checks.block(CheckCode::SemiSync, text);
         } else if is_used && !self.seen.has_semi_sync_plugin() {
             let name = self.seen.release().semi_sync_role();
             let text = format!(

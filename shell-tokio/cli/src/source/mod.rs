@@ -122,7 +122,7 @@ struct ConnectionArgs {
     #[arg(long = "after", value_name = "POSITION")]
     start: Option<String>,
     /// Acknowledge transactions as a semi-sync replica. Required if a new source already has one
-    /// [default: true]
+    /// [default: as for the current source, or true]
     #[arg(long, boolean())]
     semi_sync: Option<bool>,
     /// Connection compression: zlib, zstd, uncompressed, or a comma-separated list in order of preference
