@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use kingbus_api::schema::SYSTEM_DATABASES;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::failover_state::Server;
-use kingbus_source::Reply;
+use kingbus_source::{Release, Reply};
 
+use crate::action;
 use crate::events::{ALL_EVENTS, Events};
 use crate::observation::{ObjectName, Observation};
 use crate::questions::{Details, Question, objects_query};
@@ -163,6 +164,20 @@ impl Session<'_> {
     pub fn objects(&mut self) -> Result<BTreeSet<ObjectName>, SessionError> {
         let rows = self.rows(&objects_query())?;
         Ok(rows.iter().filter_map(|row| object_name(row)).collect())
+    }
+
+    /// Lists the loaded plugins and components, as the statements that install them.
+    pub fn extensions(&mut self, seen: &Observation) -> Result<BTreeSet<String>, SessionError> {
+        let plugins = "SELECT CONCAT('INSTALL PLUGIN ', PLUGIN_NAME, ' SONAME ', QUOTE(PLUGIN_LIBRARY)) \
+            FROM information_schema.plugins WHERE PLUGIN_LIBRARY IS NOT NULL AND PLUGIN_STATUS = 'ACTIVE'";
+        let mut rows = self.rows(plugins)?;
+        let has_components = !seen.is_mariadb() && seen.release() >= Release([8, 0, 0]);
+        if has_components && require(self.server, seen, &["SELECT"]).is_ok() {
+            let components =
+                "SELECT CONCAT('INSTALL COMPONENT ', QUOTE(component_urn)) FROM mysql.component";
+            rows.extend(self.rows(components)?);
+        }
+        Ok(rows.into_iter().flatten().collect())
     }
 
     /// Lists the databases other than the server's own.

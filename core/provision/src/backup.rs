@@ -1,5 +1,7 @@
 //! Decides whether and how a server is backed up, and whether the result belongs to the stream.
 
+use std::collections::BTreeSet;
+
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_clone::{RecordedClone, Ticket};
 use kingbus_log::state::failover_state::Server;
@@ -31,6 +33,8 @@ pub struct Subject {
     pub gtids: GtidSet,
     /// Whether its rows are known to differ from the source's.
     pub differs: bool,
+    /// The statements that install its plugins and components.
+    pub extensions: BTreeSet<String>,
 }
 
 impl Subject {
@@ -74,6 +78,7 @@ impl Subject {
             gtids: dump::earliest(&seen, &cluster.stored),
             logged,
             differs,
+            extensions: on(world, server).extensions(&seen)?,
             seen,
         })
     }

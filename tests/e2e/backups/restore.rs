@@ -103,6 +103,8 @@ fn slow_archive_alone_restores_a_clone() {
 
 fn archive_alone_restores_the_server(flags: &[&str]) {
     let stage = Stage::with_flags("backup-alone", Version::V8_4, "", flags);
+    let install = "INSTALL COMPONENT 'file://component_validate_password'";
+    stage.write(&[install]);
     stage.back_up("");
     for item in ["rice", "salt"] {
         let insert = format!("INSERT INTO shop.orders (item) VALUES ('{item}')");
@@ -136,10 +138,18 @@ fn archive_alone_restores_the_server(flags: &[&str]) {
     operator.export("KINGBUS_MYSQL_PASSWORD", "of another server");
     operator.run(&restore).expect(1, "Access denied");
     operator.export("KINGBUS_RESTORE_PASSWORD", "");
-    operator
+    let restored = operator
         .run_supervising(&restore, &mut server)
         .expect(0, "1 table(s) have the columns");
     assert_eq!((orders(&server), server.executed()), expected);
+    // A clone has the server's system tables.
+    assert_eq!(restored.output.contains(install), flags.is_empty());
+    let advice = restored
+        .output
+        .lines()
+        .filter(|line| line.contains("INSTALL "));
+    advice.for_each(|sql| server.run(&[sql]));
+    assert_eq!(server.row("SELECT @@validate_password.length"), Some(8));
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Defines what the archive stores about a backup and a drill. Optional fields may be added. Any other change
 //! needs a new `format` number.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use kingbus_binlog::gtid::GtidSet;
@@ -33,6 +34,9 @@ pub struct Backup {
     /// Describes the values that it has changed, apart from those that the operator has accepted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub inexact: Option<String>,
+    /// The statements that install the server's plugins and components.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub extensions: BTreeSet<String>,
     /// The fingerprint of the key that encrypted it.
     pub key: Option<String>,
     /// The consecutive ranges of the tool's output.

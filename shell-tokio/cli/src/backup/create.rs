@@ -415,6 +415,9 @@ fn draft(method: Method, tool: &str, subject: Option<&Subject>) -> Backup {
         gtids: subject
             .map(|subject| subject.gtids.clone())
             .unwrap_or_default(),
+        extensions: subject
+            .map(|subject| subject.extensions.clone())
+            .unwrap_or_default(),
         taken_s: os::unix_time(),
         ..Backup::default()
     }

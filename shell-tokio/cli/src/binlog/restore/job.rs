@@ -340,6 +340,23 @@ impl<'a> Job<'a> {
         })
     }
 
+    /// Returns the statements that install the plugins and components that only the backup's server had.
+    pub(super) fn missing_extensions(&self) -> Result<Vec<String>> {
+        let Some(backup) = self
+            .backup
+            .as_ref()
+            .filter(|one| !one.extensions.is_empty())
+        else {
+            return Ok(Vec::new());
+        };
+        let mut connection = self.access.connect()?;
+        let mut session = on(&mut connection, &self.access.address);
+        let mut seen = session.identify()?;
+        session.read_settings(&mut seen)?;
+        let own = session.extensions(&seen)?;
+        Ok(backup.extensions.difference(&own).cloned().collect())
+    }
+
     pub(crate) fn plan(&self) -> String {
         let line = |label: &str, place: &Option<Place>| match place {
             Some(place) => format!("{label}{}, committed {}\n", place.gtid, place.committed),

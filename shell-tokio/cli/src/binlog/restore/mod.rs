@@ -329,6 +329,13 @@ impl RestoreArgs {
                 );
             }
             changed = changed.filter(|_| exported.may_be_inexact);
+        } else if let missing @ [_, ..] = &job.missing_extensions()?[..] {
+            text += "\nThe server of the backup had further plugins or components. Before this one becomes \
+                     the source, install them and restore their settings:";
+            for statement in missing {
+                text += &format!("\n  {};", printable(statement));
+            }
+            fields["missing_extensions"] = missing.into();
         }
         problems.extend(changed.map(|values| {
             format!(
