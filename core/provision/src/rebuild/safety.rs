@@ -6,8 +6,12 @@ use kingbus_mysql::{Observation, Reader, SessionError, on, printable, require};
 use crate::attach::require_replication_privileges;
 use crate::error::{Error, Problem};
 use crate::inspection::Inspection;
+use crate::waits::POLL_MS;
 use crate::world::World;
 use crate::{marker, settings};
+
+/// After a switchover, the former source lists kingbus's closed connection until its next heartbeat fails.
+const CLOSED_READER_MS_MAX: u64 = 3_000;
 
 /// Returns the server's databases, if all of them may be erased.
 pub(super) fn check(
@@ -23,7 +27,14 @@ pub(super) fn check(
         seen,
         &["SELECT", "PROCESS", "RELOAD", "REPLICATION SLAVE"],
     )?;
-    let readers = on(world, server).readers()?;
+    let mut readers = on(world, server).readers()?;
+    for _ in 0..CLOSED_READER_MS_MAX / POLL_MS {
+        if readers.is_empty() {
+            break;
+        }
+        world.sleep(POLL_MS);
+        readers = on(world, server).readers()?;
+    }
     if !readers.is_empty() {
         return Err(target.problem(Problem::HasReaders(Reader::list(&readers))));
     }
