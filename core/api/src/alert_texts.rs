@@ -207,9 +207,9 @@ impl Kind {
                 Critical,
                 "kingbus does not follow that server, so its writes are not stored. Consumers and \
                  replicas of kingbus can have rows that it does not.",
-                "Do not erase the server, and do not commit empty transactions. If the missing ones do not \
-                 conflict with its newer writes, run `kingbus replicas catch-up HOST:PORT --force` and \
-                 `kingbus source set --host HOST:PORT --force`. Otherwise, add a new stream for it.",
+                "Do not erase the server. `kingbus source accept-loss HOST:PORT --dry-run` shows the \
+                 tables of the missing transactions. Without --dry-run, it saves them to a file and \
+                 continues without them. To apply them instead, see the guide for Orchestrator.",
             ),
             Kind::InsecureConfig => (
                 "insecure-config",

@@ -56,6 +56,18 @@ pub struct DumpRequest {
     pub reader: ReaderKind,
     /// Send no transaction outside this set.
     pub only: Option<GtidSet>,
+    pub on_abandoned: OnAbandoned,
+}
+
+/// What a dump does about [abandoned transactions](crate::abandonment).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum OnAbandoned {
+    /// The reader wants the stored bytes.
+    Send,
+    /// The client could apply them.
+    Refuse,
+    /// The reader leaves out the rows of this many abandonments. Another one ends its dump.
+    Decode(usize),
 }
 
 /// The kind of client that requested a dump.
@@ -166,6 +178,7 @@ impl DumpRequest {
             gaps: Gaps::Ignore,
             reader: ReaderKind::Client,
             only: None,
+            on_abandoned: OnAbandoned::Send,
             name: None,
         }
     }

@@ -26,6 +26,8 @@ pub enum DumpError {
     Superseded,
     /// The archive cannot be read now.
     ArchiveUnavailable,
+    /// The client has abandoned transactions, or would get them.
+    Abandoned,
 }
 
 /// The requested file does not exist.

@@ -3,6 +3,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod abandonment;
 pub mod alert;
 mod alert_texts;
 pub mod answers;

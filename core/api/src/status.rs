@@ -1,11 +1,14 @@
 //! Defines the status that a node reports to operators.
 
+use std::collections::BTreeMap;
+
 use kingbus_base::types::Coordinate;
 use kingbus_base::version::Version;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_binlog::scn::Scn;
 use serde::{Deserialize, Serialize};
 
+use super::abandonment::Abandonment;
 use super::alert::AlertStatus;
 use super::cdc::{QueryServerStatus, SinkStatus};
 use super::failover::{self, FailoverStatus};
@@ -42,6 +45,13 @@ pub struct Status {
     pub executed: GtidSet,
     /// The subset of `executed` that has been purged or was never stored.
     pub purged: GtidSet,
+    /// Stored transactions that the source does not have. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub abandonments: Vec<Abandonment>,
+    /// The stored transactions that a candidate was missing when another tool promoted it, by `HOST:PORT`.
+    /// Absent if there are none.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub promoted_without: BTreeMap<String, GtidSet>,
     /// Sequence change number (SCN) of the last transaction.
     #[serde(default)]
     pub scn: Scn,

@@ -48,6 +48,7 @@ pub struct Excerpt {
     until: Option<Bound>,
     /// The GTIDs of `until` that have not been seen yet, if the excerpt ends in this file.
     left: Option<GtidSet>,
+    omitted: GtidSet,
     splitter: Splitter,
     is_wanted: bool,
     is_over: bool,
@@ -69,12 +70,18 @@ impl Excerpt {
             after,
             until,
             left,
+            omitted: GtidSet::new(),
             splitter: Splitter::verifying(),
             is_wanted: false,
             is_over: false,
             len: MAGIC.len() as u64,
             is_shifted: false,
         }
+    }
+
+    /// Also leaves out these transactions.
+    pub fn without(self, omitted: GtidSet) -> Excerpt {
+        Excerpt { omitted, ..self }
     }
 
     /// Consumes the next bytes and appends those that are kept to `out`.
@@ -84,7 +91,8 @@ impl Excerpt {
                 self.is_wanted = !self
                     .after
                     .as_ref()
-                    .is_some_and(|after| after.is_after(self.file, new));
+                    .is_some_and(|after| after.is_after(self.file, new))
+                    && !self.omitted.contains(&new.gtid);
                 self.is_over |= match &mut self.left {
                     Some(left) if left.is_empty() => true,
                     Some(left) => {

@@ -60,6 +60,7 @@ pub(crate) fn leader_from(n: u64) -> LogState {
         },
         current_file: "b.9".to_owned(),
         executed: gtids(1, 90),
+        abandoned: GtidSet::new(),
         is_streaming: true,
         source_version: None,
         archived: None,

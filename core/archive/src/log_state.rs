@@ -22,6 +22,7 @@ pub struct LogState {
     /// The binlog file being written.
     pub current_file: String,
     pub executed: GtidSet,
+    pub abandoned: GtidSet,
     /// Whether the source is connected.
     pub is_streaming: bool,
     /// The source's `VERSION()`.
@@ -40,6 +41,7 @@ impl From<&Status> for LogState {
             start: RetainedStart::from(status),
             current_file: status.binlog.file.clone(),
             executed: status.executed.clone(),
+            abandoned: status.abandoned().gtids,
             is_streaming: status.source.state == SourceState::Streaming,
             source_version: status.source.version.clone(),
             archived: archive.map(|known| known.scn.number()),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 
 use bytes::Bytes;
-use kingbus_api::dump::{DumpRequest, Gaps, ReaderKind};
+use kingbus_api::dump::{DumpRequest, Gaps, OnAbandoned, ReaderKind};
 use kingbus_base::types::{DiskId, Epoch, Index, ReplicaId, SegmentId, Span, Term};
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::applied::Applied;
@@ -178,6 +178,7 @@ impl Model {
                 gaps: Gaps::Refuse,
                 reader: ReaderKind::Client,
                 only: None,
+                on_abandoned: OnAbandoned::Refuse,
                 name: None,
             },
         })

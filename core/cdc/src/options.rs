@@ -48,6 +48,8 @@ pub struct StreamOptions {
     /// Those of the current history, if `history` is an earlier one.
     pub renames: Renames,
     pub source: SourceTraits,
+    /// The transactions that are decoded as empty ones.
+    pub abandoned: GtidSet,
     /// The consumer's share of the memory budget.
     pub share: Share,
     /// Set if the stream has a snapshot, or may be asked for one.

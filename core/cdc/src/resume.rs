@@ -1,6 +1,6 @@
 //! Decides where and how a consumer's stream starts, and finds the GTID set for an SCN.
 
-use kingbus_api::dump::{DumpRequest, Gaps, ReaderKind};
+use kingbus_api::dump::{DumpRequest, Gaps, OnAbandoned, ReaderKind};
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::search::FoundTransaction;
 use kingbus_api::status::Status;
@@ -241,6 +241,7 @@ pub fn request(client: &str, executed: GtidSet, non_block: bool) -> DumpRequest 
         gaps: Gaps::Refuse,
         reader: ReaderKind::Client,
         only: None,
+        on_abandoned: OnAbandoned::Send,
         name: None,
     }
 }

@@ -2,6 +2,7 @@
 
 use kingbus_api::alert::Kind;
 use kingbus_api::failover::Fence;
+use kingbus_log::state::abandonment::UNCOMPARED;
 use kingbus_log::state::failover_state::Server;
 use kingbus_log::state::intents::Operation;
 use kingbus_mysql::{ClientSession, Observation, Privilege};
@@ -380,8 +381,14 @@ fn differs(topology: Topology<'_>, server: &Server) -> Option<String> {
     let tables = topology.view.differing_tables(server)?;
     // While the source itself is in doubt, the advice to rebuild could erase the only correct rows.
     let source = topology.view.source()?;
-    (topology.view.differing_tables(&source).is_none())
-        .then(|| format!("{server} differs from the source in {tables}"))
+    if topology.view.differing_tables(&source).is_some() {
+        return None;
+    }
+    Some(if tables == UNCOMPARED {
+        format!("{server} may have {tables}, and has not been compared")
+    } else {
+        format!("{server} differs from the source in {tables}")
+    })
 }
 
 /// Explains why a server could not be made read-only, and what to do about it.

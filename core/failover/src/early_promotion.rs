@@ -1,13 +1,49 @@
 //! Recognizes a server that another tool has promoted although it was missing stored transactions. Its new
 //! transactions are the application's, so it must not be treated as a replica with errant GTIDs.
 
+use kingbus_api::refusal::Refusal;
+use kingbus_binlog::Flavor;
 use kingbus_binlog::gtid::GtidSet;
+use kingbus_log::state::abandonment::AcceptedLoss;
 use kingbus_log::state::failover_state::Server;
-use kingbus_mysql::Observation;
+use kingbus_mysql::{Channel, Observation};
 
 use crate::checks::gtids;
+use crate::reconciler::Reconciler;
 use crate::topology::Topology;
-use crate::view::Stream;
+use crate::view::{Stream, View};
+
+impl Reconciler {
+    /// Decides whether kingbus may continue with a server, and abandon stored transactions for it.
+    pub fn accept_loss(
+        &self,
+        view: &View<'_>,
+        server: Server,
+        gtids: GtidSet,
+    ) -> Result<AcceptedLoss, Refusal> {
+        let topology = self.topology(view);
+        if let Some(text) = topology.objection_to_loss(&server, &gtids) {
+            return Err(Refusal::rejected(text));
+        }
+        let is_unaffected = |seen: &Observation| {
+            let may_bring_them = |channel: &Channel| {
+                let is_from_origin = |uuid| !gtids.of_uuid(uuid).is_empty();
+                channel.retrieved.intersects(&gtids)
+                    || channel.source_uuid.is_some_and(is_from_origin)
+            };
+            !seen.executed.intersects(&gtids)
+                && (seen.channels.as_ref()).is_some_and(|all| !all.iter().any(may_bring_them))
+        };
+        let unaffected = topology
+            .others()
+            .filter(|(_, watch)| watch.current().is_some_and(|seen| is_unaffected(seen)));
+        Ok(AcceptedLoss {
+            unaffected: unaffected.map(|(other, _)| other.clone()).collect(),
+            server,
+            gtids,
+        })
+    }
+}
 
 impl<'a> Topology<'a> {
     /// Returns the stored transactions that a server was missing when it started to take writes.
@@ -50,6 +86,39 @@ impl<'a> Topology<'a> {
             let is_writer = gtids.of_uuid(watch.seen.as_ref()?.uuid) == *gtids;
             (is_writer && self.promoted_without(server).is_some()).then_some(server)
         })
+    }
+
+    /// Describes a server that has applied abandoned transactions. The text follows its address.
+    pub(crate) fn abandoned_rows(&self, seen: &Observation) -> Option<String> {
+        let abandoned = self.view.applied.abandoned().gtids;
+        let applied = seen.executed.applied_of(&abandoned);
+        (!applied.is_empty()).then(|| {
+            format!(
+                "has applied the abandoned transactions {}. Run `kingbus replicas rebuild`.",
+                gtids(&applied)
+            )
+        })
+    }
+
+    fn objection_to_loss(&self, server: &Server, lost: &GtidSet) -> Option<String> {
+        let view = self.view;
+        let text = if view.definition(server).is_none() || server.is_service() {
+            format!("{server} is not a candidate. Run `kingbus candidates add` first.")
+        } else if lost.flavor() != Some(Flavor::MySql) || !view.applied.executed.contains_set(lost)
+        {
+            "Only stored transactions of MySQL can be abandoned.".to_owned()
+        } else if view.stream != Stream::Down && !view.is_source_read_only {
+            "kingbus replicates from a writable source. Stop that one, or make it read-only."
+                .to_owned()
+        } else if view.is_changing_source() || view.is_refused {
+            "The source is being replaced, or has lost its own transactions. See `kingbus status`."
+                .to_owned()
+        } else if view.is_in_maintenance(server) || view.differing_tables(server).is_some() {
+            format!("{server} is in maintenance, or its rows may differ. See `kingbus candidates`.")
+        } else {
+            return None;
+        };
+        Some(text)
     }
 
     /// Whether a server has committed something since the source was last known to take writes.

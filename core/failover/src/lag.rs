@@ -189,6 +189,9 @@ fn read_problem(topology: Topology<'_>, server: &Server, watch: &Watch) -> Optio
     if topology.promoted_without(server).is_some() {
         return Some("was promoted without stored transactions".to_owned());
     }
+    if (watch.current()).is_some_and(|seen| topology.abandoned_rows(seen).is_some()) {
+        return Some("has applied abandoned transactions".to_owned());
+    }
     if !watch.errant.is_empty() {
         return Some("has errant GTIDs".to_owned());
     }

@@ -1,7 +1,7 @@
 //! Tests that recordings round-trip and that corruption or divergence is detected.
 
 use bytes::Bytes;
-use kingbus_api::dump::{DumpRequest, Gaps, ReaderKind};
+use kingbus_api::dump::{DumpRequest, Gaps, OnAbandoned, ReaderKind};
 use kingbus_api::facts::SourceFacts;
 use kingbus_api::retention::Limits;
 use kingbus_base::sealed::Sealed;
@@ -159,6 +159,7 @@ fn every_input() -> Vec<Input> {
         gaps: Gaps::Refuse,
         reader: ReaderKind::Client,
         only: None,
+        on_abandoned: OnAbandoned::Refuse,
         name: None,
     };
     let envelope = Envelope {

@@ -1,7 +1,7 @@
 //! Models a replica that connects to any serving node, requests the transactions that it is
 //! missing, and verifies what it receives.
 
-use kingbus_api::dump::{DumpRequest, Gaps, ReaderKind};
+use kingbus_api::dump::{DumpRequest, Gaps, OnAbandoned, ReaderKind};
 use kingbus_base::types::{Coordinate, Index, ReplicaId};
 use kingbus_binlog::gtid::{Gtid, GtidSet, Tsid, Uuid};
 
@@ -267,6 +267,7 @@ impl Replica {
             gaps: Gaps::Refuse,
             reader: ReaderKind::Client,
             only: None,
+            on_abandoned: OnAbandoned::Refuse,
             name: None,
         }
     }

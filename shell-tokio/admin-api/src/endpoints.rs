@@ -35,7 +35,7 @@ use crate::settings::{
     DesiredSettings, ExportedSettings, SectionApplied, SectionChange, SettingsDiff,
 };
 use crate::source::{
-    FailoverUpdate, NewCa, NewCandidate, NewComparison, NewFailover, NewSwitch, Precheck,
+    FailoverUpdate, NewCa, NewCandidate, NewComparison, NewFailover, NewLoss, NewSwitch, Precheck,
     RecordedCas, ReplicaSettings, SourceSettings,
 };
 use crate::streams::{NewStream, StreamMove, StreamRebuild, StreamSettings};
@@ -107,6 +107,7 @@ pub const REMOVE_CANDIDATE: Endpoint<Id, (), (), Done> =
 pub const SET_FAILOVER: Endpoint<(), (), NewFailover, Done> = at("PUT /v1/source/failover");
 pub const CHANGE_FAILOVER: Endpoint<(), (), FailoverUpdate, Done> = at("PATCH /v1/source/failover");
 pub const SWITCHOVER: Endpoint<(), (), NewSwitch, Operation> = at("POST /v1/source/switch");
+pub const ACCEPT_LOSS: Endpoint<(), (), NewLoss, Done> = at("POST /v1/source/accept-loss");
 pub const SKIP_HOOK: Endpoint<(), (), (), Done> = at("POST /v1/source/skip-hook");
 
 // Binlog

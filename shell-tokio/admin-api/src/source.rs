@@ -3,6 +3,7 @@
 use std::ops::Not;
 
 use kingbus_api::status::{SourceStatus, Status};
+use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::failover_state::Server;
 use kingbus_platform::config::new_source::NewSource;
 use kingbus_source::trust::Known;
@@ -90,6 +91,18 @@ pub struct NewComparison {
     pub equal: Vec<String>,
     /// Whether all other tables are equal too.
     pub complete: bool,
+}
+
+/// Body of `POST /v1/source/accept-loss`.
+#[derive(Deserialize, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct NewLoss {
+    /// `HOST:PORT` of the candidate that another tool has promoted.
+    pub server: String,
+    /// The stored transactions that it was missing. Ingest resumes once `kingbus source accept-loss` has
+    /// committed empty ones there.
+    pub gtids: GtidSet,
 }
 
 /// What a server needs to replicate from a stream, except for the password.

@@ -241,6 +241,11 @@ fn v1_routes() -> Vec<Route> {
             "Replaces the recorded CA of a server",
         ),
         declared(
+            endpoints::ACCEPT_LOSS,
+            failover::accept_loss,
+            "Abandons the transactions that a promoted server is missing, and makes it the source",
+        ),
+        declared(
             endpoints::RECORD_COMPARISON,
             failover::record_comparison,
             "Records which of a candidate's tables differ from the source's",

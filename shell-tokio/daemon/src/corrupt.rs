@@ -119,6 +119,8 @@ fn corrupt_status(node: u64, corruption: &Corruption, text: &str) -> Status {
         nodes: Vec::new(),
         executed: Default::default(),
         purged: Default::default(),
+        abandonments: Vec::new(),
+        promoted_without: Default::default(),
         scn: Default::default(),
         first_scn: Default::default(),
         first: 0,

@@ -174,6 +174,13 @@ impl Feeds {
                 return Ok(());
             };
             self.inbox.replica(ReplicaInput::Closed { replica }).await?;
+            if let ReplicaEffect::Refuse {
+                reason: DumpError::Abandoned,
+                ..
+            } = refusal
+            {
+                break refusal;
+            }
             request = match serve_archived(&self.archive, requests, (request, self.server_id), to)
                 .await
             {

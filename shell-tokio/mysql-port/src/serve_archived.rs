@@ -49,6 +49,7 @@ pub(crate) async fn serve_archived(
             Err(_) => return Ok(None),
         }
     }
+    let barred = status.abandoned().barring(&request);
     let Some(mut replay) = Replay::new(request, server_id, &RetainedStart::from(&*status)) else {
         return Ok(None);
     };
@@ -81,6 +82,12 @@ pub(crate) async fn serve_archived(
             }
             Next::Refuse(..) => doubts = true,
             Next::File(file) => {
+                let refusal = barred
+                    .as_ref()
+                    .and_then(|barred| barred.refusal_in(&file.name, &file.gtids));
+                if let Some(text) = refusal {
+                    return Err((DumpError::Abandoned, text));
+                }
                 let memory = match reserved.take() {
                     Some(memory) => memory,
                     None => match to.share.reserve(DUMP_BYTES) {

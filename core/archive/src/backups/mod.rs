@@ -114,10 +114,12 @@ impl Backups {
     /// Returns the intact backups that have nothing after `target`, newest first.
     fn before(&self, target: &GtidSet) -> impl Iterator<Item = &Arc<Backup>> {
         let intact = self.finished.iter().filter(|one| one.corruption.is_none());
+        let abandoned = target.emptied();
         intact
             .rev()
             .map(|listed| &listed.backup)
             .filter(|backup| target.contains_set(backup.latest_gtids()))
+            .filter(move |backup| backup.latest_gtids().applied_of(&abandoned).is_empty())
     }
 }
 

@@ -27,6 +27,7 @@ pub struct Recovery<'a> {
     log: Option<&'a LogState>,
     /// The transactions that a backup must have, because no binlog does.
     required: GtidSet,
+    abandoned: GtidSet,
 }
 
 /// Whether a backup can be rolled forward to the end of the binlog.
@@ -38,6 +39,8 @@ pub enum BackupState<'a> {
     Gap(GtidSet),
     /// It has transactions that the cluster does not.
     Unrelated,
+    /// It has the rows of these transactions, which the source does not.
+    Abandoned(GtidSet),
 }
 
 /// The times to which a server can be restored from the archive, in Unix seconds. The nodes have the
@@ -68,7 +71,17 @@ impl<'a> Recovery<'a> {
             (None, Some(range)) => range.before.clone(),
             (None, None) => GtidSet::new(),
         };
+        let abandoned = match (log, contents.recoverable()) {
+            (Some(log), _) => log.abandoned.clone(),
+            (None, Some(range)) => {
+                let mut archived = range.before.clone();
+                archived.union(&range.gtids);
+                archived.emptied()
+            }
+            (None, None) => GtidSet::new(),
+        };
         Recovery {
+            abandoned,
             contents,
             backups: contents.backups(),
             log,
@@ -79,8 +92,11 @@ impl<'a> Recovery<'a> {
     pub fn state<'b>(&self, listed: &'b ListedBackup) -> BackupState<'b> {
         let gtids = &listed.backup.gtids;
         let missing = self.required.minus(gtids);
+        let abandoned = listed.backup.latest_gtids().applied_of(&self.abandoned);
         if let Some(corruption) = &listed.corruption {
             BackupState::Corrupt(corruption)
+        } else if !abandoned.is_empty() {
+            BackupState::Abandoned(abandoned)
         } else if !missing.is_empty() {
             BackupState::Gap(missing)
         } else if self
@@ -399,6 +415,12 @@ impl BackupState<'_> {
                 format!(
                     "the binlog of {:.200} is missing or has a gap",
                     missing.to_string()
+                )
+            }
+            BackupState::Abandoned(gtids) => {
+                format!(
+                    "it has the abandoned transactions {:.200}",
+                    gtids.to_string()
                 )
             }
             BackupState::Unrelated => "it has transactions that this cluster does not".to_owned(),

@@ -1,6 +1,7 @@
 //! Implements GTIDs and GTID sets, including tags (MySQL 8.3 and later), in MySQL's text and binary
 //! formats.
 
+mod abandoned;
 mod binary;
 mod intervals;
 mod mariadb;

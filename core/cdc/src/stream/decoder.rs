@@ -6,6 +6,7 @@ use kingbus_binlog::Flavor;
 use kingbus_binlog::event::{
     Checksum, GtidEvent, HEADER_LEN, Header, Query, clock, flags, kind, mariadb,
 };
+use kingbus_binlog::gtid::GtidSet;
 use kingbus_binlog::scn::Scn;
 use kingbus_rows::image::table_id;
 use kingbus_rows::table_map::{self, Table};
@@ -76,6 +77,9 @@ pub(super) struct Decoder {
     flavor: Flavor,
     /// Whether the transaction only starts or rolls back a two-phase ALTER.
     is_uncommitted_alter: bool,
+    abandoned: GtidSet,
+    /// Whether the events belong to one of those.
+    is_abandoned: bool,
     /// Whether a transaction is open.
     is_inside: bool,
     /// Whether it started with BEGIN; otherwise it is a single statement.
@@ -107,6 +111,8 @@ impl Decoder {
             server_version: 0,
             flavor: Flavor::MySql,
             is_uncommitted_alter: false,
+            abandoned: options.abandoned,
+            is_abandoned: false,
             is_inside: false,
             is_block: false,
             savepoints: VecDeque::new(),
@@ -208,6 +214,7 @@ impl Decoder {
         let (len, body) = (head.len as usize, &prefix[HEADER_LEN..]);
         let len = match head.kind {
             _ if len <= SMALL_EVENT_BYTES => return Ok(Some(len)),
+            _ if self.is_abandoned => return Ok(Some(0)),
             kind::EXECUTE_LOAD_QUERY => return Ok(Some(prefix.len())),
             kind::ROWS_QUERY | kind::ANNOTATE_ROWS if self.lines.scanner.is_some() => {
                 return Ok(Some(STATEMENT_BYTES_SHOWN));
@@ -289,6 +296,7 @@ impl Decoder {
                     out,
                 );
             }
+            _ if self.is_abandoned => {}
             kind::TABLE_MAP => self
                 .table_map(body)
                 .or_else(|error| self.report(&error.to_string(), out))?,
@@ -450,6 +458,10 @@ impl Decoder {
             connection: None,
             xa: None,
         });
+        self.is_abandoned = gtid.gtid.is_some_and(|gtid| self.abandoned.contains(&gtid));
+        if self.is_abandoned {
+            self.end(out);
+        }
     }
 
     pub(super) fn begin_block(&mut self, xid: Option<String>) {

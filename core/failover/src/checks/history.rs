@@ -34,6 +34,10 @@ impl Checker<'_> {
                 .checks
                 .block(CheckCode::LostGtids, format!("It {text}"));
         }
+        if let Some(text) = topology.abandoned_rows(seen) {
+            self.checks
+                .forbid(CheckCode::ErrantGtids, format!("It {text}"));
+        }
         let errant = topology.errant(self.server, seen);
         if !errant.is_empty()
             && let Some(writer) = topology.early_writer_of(&errant)

@@ -8,6 +8,7 @@ mod mariadb;
 use kingbus_api::failover::{Check, CheckCode};
 use kingbus_binlog::Flavor;
 use kingbus_binlog::gtid::GtidSet;
+use kingbus_log::state::abandonment::UNCOMPARED;
 use kingbus_log::state::failover_state::Server;
 use kingbus_mysql::{DifferentSetting, ENABLED, Lock, Observation, Privilege, printable};
 
@@ -113,11 +114,15 @@ pub(crate) fn candidate(topology: Topology<'_>, server: &Server) -> Checks {
         return checks;
     }
     if let Some(tables) = topology.view.differing_tables(server) {
-        let text = format!(
-            "Differs from the source in {tables}. Rebuild it, or repair it and run `kingbus replicas \
-             compare {server}`. If the source is lost, `kingbus switchover {server} --force` promotes it \
-             anyway."
-        );
+        let text = if tables == UNCOMPARED {
+            format!("May have {tables}. Run `kingbus replicas compare {server}`, or rebuild it.")
+        } else {
+            format!(
+                "Differs from the source in {tables}. Rebuild it, or repair it and run `kingbus replicas \
+                 compare {server}`. If the source is lost, `kingbus switchover {server} --force` promotes \
+                 it anyway."
+            )
+        };
         checks.block(CheckCode::RowsDiffer, text);
     }
     let Some(seen) = topology.current(server) else {

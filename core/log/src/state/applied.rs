@@ -14,6 +14,7 @@ use super::catalog::{Catalog, Command};
 use super::commit_times::CommitTimes;
 use super::index::{BinlogFile, ChunkRow, Content, IndexOp};
 use super::meta::{Change, Meta};
+use super::safeguards::SafeguardChange;
 use super::schemas::{SchemaParts, StoredSchemas, Tracking};
 use super::streams::RegistryChange;
 use crate::chunk::Part;
@@ -375,6 +376,10 @@ impl Applied {
                 self.keeping_differences(|catalog| catalog.change_failover_with_safeguards(change))
             }
             Command::ChangeFailover { change, .. } => self.catalog.failover_state.change(change),
+            Command::Safeguard {
+                change: SafeguardChange::Abandon(loss),
+                ..
+            } => self.abandon(loss),
             Command::Safeguard { change, .. } => {
                 self.keeping_differences(|catalog| catalog.change_safeguard(change))
             }

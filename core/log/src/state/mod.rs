@@ -1,6 +1,7 @@
 //! Implements the replicated state machine, which is identical on every node: the content of
 //! entries, their effect on the state, and their index records.
 
+pub mod abandonment;
 pub mod applied;
 pub mod apply;
 pub mod base;

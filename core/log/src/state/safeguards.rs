@@ -2,9 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use kingbus_api::abandonment::Abandonment;
 use kingbus_binlog::gtid::{Gtid, GtidSet, Uuid};
 use serde::{Deserialize, Serialize};
 
+use super::abandonment::AcceptedLoss;
 use super::applied::Applied;
 use super::catalog::{Catalog, SourceDefinition};
 use super::failover_state::{CANDIDATES_MAX, FailoverChange, Server};
@@ -55,6 +57,7 @@ pub struct Safeguards {
     pub promoted_without: BTreeMap<Server, GtidSet>,
     /// `None` if the source has no scheduled events, or too many.
     pub source_events: Option<SourceEvents>,
+    pub abandonments: Vec<Abandonment>,
 }
 
 pub const DIFFERING_TABLES_MAX: usize = 16;
@@ -105,6 +108,7 @@ pub enum SafeguardChange {
     Identified(Server, Uuid),
     PromotedWithout(Server, Option<GtidSet>),
     SourceEvents(Option<SourceEvents>),
+    Abandon(Box<AcceptedLoss>),
 }
 
 impl Safeguards {
@@ -241,6 +245,7 @@ impl Catalog {
             .into_iter()
             .filter(|server| !known.contains(server));
         for server in added.filter(|server| !server.is_service()) {
+            self.safeguards.require_comparison(server.clone());
             self.change_safeguard(&SafeguardChange::Quarantine(server, Some(Quarantine::New)));
         }
         if let FailoverChange::Remove(server) = change {
@@ -268,7 +273,7 @@ impl Catalog {
         }
     }
 
-    fn servers(&self) -> Vec<Server> {
+    pub(super) fn servers(&self) -> Vec<Server> {
         self.definitions().map(SourceDefinition::server).collect()
     }
 
@@ -331,6 +336,7 @@ impl Catalog {
                 all.extend(gtids.clone().map(|gtids| (server.clone(), gtids)));
             }
             SafeguardChange::SourceEvents(events) => safeguards.source_events.clone_from(events),
+            SafeguardChange::Abandon(_) => unreachable!("it needs more than the catalog"),
             SafeguardChange::Released(server) => {
                 safeguards.held_back.remove(server);
             }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_base::types::NodeId;
+use kingbus_binlog::gtid::GtidSet;
 use kingbus_failover::Request;
 use kingbus_log::members::MemberChange;
 use kingbus_log::state::failover_state::Server;
@@ -38,6 +39,8 @@ pub(crate) enum LeaderRequest {
     TransferLeadershipTo(NodeId),
     /// Raise the cluster version. Since version 7.
     FinalizeUpgrade,
+    /// Abandon these transactions, and continue with this server. Since version 7.
+    AcceptLoss(Server, GtidSet),
 }
 
 /// Admin requests that other nodes have forwarded to this one.

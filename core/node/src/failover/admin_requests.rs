@@ -1,13 +1,14 @@
 //! Handles admin requests for a switchover and for changes to the failover candidates.
 
 use kingbus_api::refusal::ErrorCode;
+use kingbus_binlog::gtid::GtidSet;
 use kingbus_failover::Request;
 use kingbus_log::state::catalog::Command;
 use kingbus_log::state::failover_state::{CANDIDATES_MAX, FailoverChange, Server};
 use kingbus_log::state::safeguards::{ComparisonResult, DIFFERING_TABLES_MAX, SafeguardChange};
 use kingbus_mysql::printable;
 
-use super::FailoverHandler;
+use super::{FailoverHandler, view};
 
 impl FailoverHandler<'_> {
     /// Passes a request to the reconciler, if this node leads.
@@ -64,6 +65,34 @@ impl FailoverHandler<'_> {
         result.different = different.map(|name| printable(name)).collect();
         let change = SafeguardChange::Compared(server.clone(), result);
         self.change_candidate(token, &server, change);
+    }
+
+    /// Abandons transactions, and configures the server that was promoted without them. Ingest refuses it
+    /// until it has empty ones in their place.
+    pub(crate) fn accept_loss(&mut self, token: u64, server: Server, gtids: GtidSet) {
+        if !self.leads() {
+            let refusal = self.consensus.not_leader_error(self.node);
+            return self.request_handler().answer(token, Some(refusal));
+        }
+        let view = view(self.node, self.ingest);
+        let loss = match self.failover.reconciler.accept_loss(&view, server, gtids) {
+            Ok(loss) => Box::new(loss),
+            Err(refusal) => return self.request_handler().answer(token, Some(refusal)),
+        };
+        let mut known = self.node.applied.catalog.definitions();
+        let definition = known.find(|one| one.server() == loss.server).cloned();
+        let command = Command::Safeguard {
+            by: 0,
+            number: 0,
+            change: SafeguardChange::Abandon(loss),
+        };
+        if !command.fits() || !self.consensus.propose_command(self.node, &command) {
+            let text = "The leader could not store the request. Try again.";
+            return self
+                .request_handler()
+                .refuse(token, ErrorCode::Unavailable, text);
+        }
+        self.request_handler().set_source(token, definition);
     }
 
     fn change_candidate(&mut self, token: u64, server: &Server, change: SafeguardChange) {

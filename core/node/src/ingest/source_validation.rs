@@ -106,7 +106,10 @@ impl IngestHandler<'_> {
             return Err(text.into());
         }
         match (self.source_start(), &self.node.applied.file) {
-            (_, Some(_)) => check_has_all(&self.node.applied.executed, facts),
+            (_, Some(_)) => {
+                check_has_emptied(&self.node.applied, facts)?;
+                check_has_all(&self.node.applied.executed, facts)
+            }
             (Start::After(set), None)
                 if facts.flavor().is_mariadb() && !facts.executed.contains_set(&set) =>
             {
@@ -285,6 +288,19 @@ fn check_can_resume(have: &GtidSet, facts: &SourceFacts) -> Result<(), Failure> 
         return Err(purged_text(&missing).into());
     }
     check_has_all(have, facts)
+}
+
+/// Checks that the source has empty transactions in place of the abandoned ones.
+fn check_has_emptied(applied: &Applied, facts: &SourceFacts) -> Result<(), Failure> {
+    let missing = applied.abandoned().gtids.minus(&facts.executed.emptied());
+    if missing.is_empty() {
+        return Ok(());
+    }
+    let text = format!(
+        "the source has not replaced the abandoned transactions {missing} with empty ones. If `kingbus \
+         source accept-loss` was interrupted, run it again. Otherwise, use the server that it was run for"
+    );
+    Err(text.into())
 }
 
 /// Checks that the source has all GTIDs in `have`.

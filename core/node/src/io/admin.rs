@@ -198,6 +198,12 @@ pub enum AdminInput {
     AdoptVersion(Version),
     /// Clear the alert about a gap in the archive.
     AcknowledgeArchiveGap { token: u64 },
+    /// Abandon stored transactions, and make the server that was promoted without them the source.
+    AcceptLoss {
+        token: u64,
+        server: Server,
+        gtids: GtidSet,
+    },
 }
 
 /// A response to an admin request, identified by the request's `token`, or a request to the shell.

@@ -134,6 +134,10 @@ impl Action {
                 ("acknowledge", "Acknowledged"),
                 "the gap in the archive".to_owned(),
             ),
+            AdminInput::AcceptLoss { server, gtids, .. } => (
+                ("abandon", "Abandoned"),
+                format!("{:.200}, which {server} was missing", gtids.to_string()),
+            ),
             AdminInput::ForgetReplica { server_id, .. } => {
                 let replica = format!("the replica with server ID {server_id}");
                 (("forget", "Forgot"), replica)

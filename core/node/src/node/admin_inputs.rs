@@ -97,6 +97,18 @@ impl Node {
             AdminInput::AcknowledgeArchiveGap { token } => {
                 self.retention_handler().acknowledge_archive_gap(token)
             }
+            AdminInput::AcceptLoss { token, .. }
+                if !self.state.applied.stores_promotion_facts() =>
+            {
+                let text = "Upgrade all nodes and run `kingbus upgrade finalize` first.";
+                self.request_handler()
+                    .refuse(token, ErrorCode::UpgradeRequired, text)
+            }
+            AdminInput::AcceptLoss {
+                token,
+                server,
+                gtids,
+            } => self.execute_or_forward(token, LeaderRequest::AcceptLoss(server, gtids)),
             AdminInput::ForgetReplica { token, server_id } => {
                 self.execute_or_forward(token, LeaderRequest::ForgetReplica(server_id))
             }
@@ -200,13 +212,13 @@ impl Node {
         );
     }
 
-    /// Executes a leader-only request, or forwards it to the leader.
     /// A working connection to the source can outlast the certificate or the password that it was made with.
     fn transfer_leadership(&mut self, token: u64, to: Option<NodeId>) {
         let needs_login = self.ingest.is_streaming_now();
         self.transfer_handler().request(token, to, needs_login);
     }
 
+    /// Executes a leader-only request, or forwards it to the leader.
     fn execute_or_forward(&mut self, token: u64, request: LeaderRequest) {
         if let Some(request) = self.request_handler().forward(token, request) {
             self.execute_on_leader(token, request);
@@ -220,6 +232,9 @@ impl Node {
                 self.membership_handler().request_change(token, &changes)
             }
             LeaderRequest::FinalizeUpgrade => self.membership_handler().finalize(token),
+            LeaderRequest::AcceptLoss(server, gtids) => {
+                self.failover_handler().accept_loss(token, server, gtids)
+            }
             LeaderRequest::ForgetReplica(server_id) => self.forget_replica(token, server_id),
             LeaderRequest::Purge(to) => {
                 let index_error = self.maintenance.index_error(&self.replication);

@@ -115,6 +115,9 @@ impl DumpHandler<'_> {
                 .out
                 .push_back(Effect::Replica(ReplicaEffect::Close { replica }));
         }
+        if let Some(text) = self.node.applied.abandoned().refusal(&request) {
+            return self.refuse(replica, DumpError::Abandoned, text);
+        }
         // A GTID position has to be resolved first.
         if !request.is_by_gtid_position() {
             request.skip_beyond_limit(&self.node.applied.executed);
@@ -195,15 +198,20 @@ impl DumpHandler<'_> {
     pub(crate) fn advance(&mut self) {
         let serves = self.freshness.serves();
         let is_untrusted = self.node.untrusted_reason().is_some();
+        let abandonments = self.node.applied.catalog.safeguards.abandonments.len();
         let mut effects = Vec::new();
         let mut cursors = std::mem::take(&mut self.replicas.cursors);
         cursors.retain(|replica, cursor| {
-            if !is_untrusted {
+            // It is judged again when it reconnects.
+            let is_outdated = cursor
+                .abandonments
+                .is_some_and(|known| known != abandonments);
+            if !is_untrusted && !is_outdated {
                 cursor.advance(&self.cursor_view(), &mut effects);
                 self.execute(*replica, cursor, &mut effects);
             }
             let over = !serves && (cursor.at_end(&self.cursor_view()) || cursor.is_stuck());
-            let ends = is_untrusted || over;
+            let ends = is_untrusted || is_outdated || over;
             if ends {
                 let replica = *replica;
                 self.reads.forget(replica);

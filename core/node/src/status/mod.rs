@@ -47,6 +47,7 @@ pub(crate) struct Reporter<'a> {
 impl Reporter<'_> {
     pub(crate) fn status(&self) -> Status {
         let leader = self.consensus.known_leader(self.node);
+        let safeguards = &self.node.applied.catalog.safeguards;
         Status {
             node: self.node.config.id.0,
             role: self.membership.role(self.node, self.consensus),
@@ -59,6 +60,10 @@ impl Reporter<'_> {
             not_serving_because: self.freshness.refusal().map(str::to_owned),
             executed: self.node.applied.executed.clone(),
             purged: self.node.applied.purged.clone(),
+            abandonments: safeguards.abandonments.clone(),
+            promoted_without: (safeguards.promoted_without.iter())
+                .map(|(server, gtids)| (server.to_string(), gtids.clone()))
+                .collect(),
             scn: self.node.applied.scn(),
             first_scn: self.node.applied.first_scn(),
             first: self.node.applied.first().0,

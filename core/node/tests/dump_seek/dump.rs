@@ -1,6 +1,6 @@
 //! Runs a dump to its end and checks the result.
 
-use kingbus_api::dump::{DumpRequest, Gaps, ReaderKind};
+use kingbus_api::dump::{DumpRequest, Gaps, OnAbandoned, ReaderKind};
 use kingbus_base::types::{Index, ReplicaId};
 use kingbus_binlog::event::{Checksum, Header, Rotate, kind};
 use kingbus_binlog::gtid::{Gtid, GtidSet};
@@ -50,6 +50,7 @@ impl Dump {
                 gaps: Gaps::Refuse,
                 reader: ReaderKind::Client,
                 only: None,
+                on_abandoned: OnAbandoned::Refuse,
                 name: None,
             },
         }));

@@ -1,6 +1,6 @@
 //! Executes the commands of a logged-in client.
 
-use kingbus_api::dump::{DumpRequest, Gaps, ReaderKind};
+use kingbus_api::dump::{DumpRequest, Gaps, OnAbandoned, ReaderKind};
 use kingbus_api::dump_errors::FATAL_ERROR_READING_BINLOG;
 
 use super::super::answer::{self, Answer, StatementContext};
@@ -251,6 +251,7 @@ impl Session {
             gaps,
             reader: ReaderKind::Client,
             only: None,
+            on_abandoned: OnAbandoned::Refuse,
             name: self.registration.as_ref().and_then(|own| own.name()),
         };
         let semi_sync = variables.number(["rpl_semi_sync_replica", "rpl_semi_sync_slave"]) != 0;

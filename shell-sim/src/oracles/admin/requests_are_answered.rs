@@ -71,6 +71,7 @@ impl Requests {
             | AdminInput::ChangeRegistry { token, .. }
             | AdminInput::ForgetReplica { token, .. }
             | AdminInput::AcknowledgeArchiveGap { token }
+            | AdminInput::AcceptLoss { token, .. }
             | AdminInput::ExpectVoters { token, .. }
             | AdminInput::FinalizeUpgrade { token, .. }
             | AdminInput::Failover { token, .. }

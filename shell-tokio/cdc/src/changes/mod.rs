@@ -8,7 +8,7 @@ mod stream;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kingbus_api::dump::{DumpRequest, ReaderKind};
+use kingbus_api::dump::{DumpRequest, OnAbandoned, ReaderKind};
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::schema::NameOrigin;
 use kingbus_api::search::SearchKey;
@@ -130,6 +130,8 @@ impl Streams {
         if let Some(snapshot) = &mut options.snapshot {
             snapshot.executed.clone_from(&executed);
         }
+        let status = node.current_status().await?;
+        options.abandoned = status.abandoned().gtids;
         let share = options.share.clone();
         let mut snapshots = Snapshots::new(self, &options, reader.consumer.clone());
         let mut changes = Changes::new(options);
@@ -140,6 +142,7 @@ impl Streams {
             .for_each(|patterns| changes.widen(patterns));
         let request = DumpRequest {
             reader: reader.kind,
+            on_abandoned: OnAbandoned::Decode(status.abandonments.len()),
             ..resume::request(&reader.client, executed, reader.ends)
         };
         let dump = self

@@ -68,19 +68,22 @@ impl DumpArgs {
                 files[0].name
             );
         }
+        let abandoned = fetch_status(&client)?.status.abandoned().gtids;
         let mut progress = Progress::new(files.iter().map(|file| file.bytes).sum(), None);
         for (file, nth) in files.iter().zip(1..) {
             let from = from
                 .clone()
                 .filter(|from| from.divides(&file.name, &file.gtids).0);
             let until = until.clone().filter(|_| nth == files.len());
-
-            if from.is_none() && until.is_none() && file.is_in(&self.output_dir, &client) {
+            let omitted = abandoned.intersection(&file.gtids);
+            if !omitted.is_empty() {
+                progress.say(&format!("{}: without the abandoned {omitted}", file.name))?;
+            } else if from.is_none() && until.is_none() && file.is_in(&self.output_dir, &client) {
                 progress.skip(file.bytes);
                 progress.say(&format!("{}: already downloaded", file.name))?;
                 continue;
             }
-            let mut excerpt = Excerpt::new(&file.name, &file.gtids, from, until);
+            let mut excerpt = Excerpt::new(&file.name, &file.gtids, from, until).without(omitted);
             let (mut new, mut kept) = (NewFile::create(&self.output_dir, &file.name)?, Vec::new());
             file.read(&client, |bytes| {
                 progress.add(&file.name, bytes.len());

@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::task::{Context, Waker};
 
 use bytes::Bytes;
-use kingbus_api::dump::{Gaps, ReaderKind};
+use kingbus_api::dump::{Gaps, OnAbandoned, ReaderKind};
 use kingbus_base::types::{SegmentId, Slice, Span};
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_node::io::DiskInput;
@@ -57,6 +57,7 @@ async fn client(port: &Port, number: u32) -> (Connection<'_>, TcpStream) {
         gaps: Gaps::Refuse,
         reader: ReaderKind::Client,
         only: None,
+        on_abandoned: OnAbandoned::Refuse,
         name: None,
     };
     assert!(connection.begin(&mut line, request).is_ok());

@@ -375,6 +375,15 @@ impl NodeHandle {
             .await
     }
 
+    pub async fn accept_loss(&self, server: Server, gtids: GtidSet) -> Result<(), Refusal> {
+        self.request(|token| AdminInput::AcceptLoss {
+            token,
+            server,
+            gtids,
+        })
+        .await
+    }
+
     pub async fn finalize_upgrade(&self, is_dry_run: bool) -> Result<(), Refusal> {
         self.request(|token| AdminInput::FinalizeUpgrade { token, is_dry_run })
             .await

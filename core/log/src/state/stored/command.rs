@@ -104,7 +104,8 @@ impl Command {
                 SafeguardChange::ArchiveGap(_)
                 | SafeguardChange::Identified(..)
                 | SafeguardChange::PromotedWithout(..)
-                | SafeguardChange::SourceEvents(_) => {
+                | SafeguardChange::SourceEvents(_)
+                | SafeguardChange::Abandon(_) => {
                     seventh(v6::Command::Safeguard { by, number, change })
                 }
             },

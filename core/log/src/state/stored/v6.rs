@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use kingbus_api::abandonment::Abandonment;
 use kingbus_base::version::Version;
 use kingbus_binlog::gtid::{GtidSet, Uuid};
 use kingbus_protocol::accounts::AccountChange;
@@ -51,6 +52,7 @@ enum Field {
     DifferingUuids(BTreeMap<Server, Uuid>),
     PromotedWithout(BTreeMap<Server, GtidSet>),
     SourceEvents(SourceEvents),
+    Abandonments(Vec<Abandonment>),
 }
 
 /// What a state and its base have in addition to version 2.
@@ -139,7 +141,8 @@ impl Field {
             | Field::SchemaParts(_)
             | Field::DifferingUuids(_)
             | Field::PromotedWithout(_)
-            | Field::SourceEvents(_) => Version(7),
+            | Field::SourceEvents(_)
+            | Field::Abandonments(_) => Version(7),
         }
     }
 
@@ -162,6 +165,7 @@ impl Field {
             former_streams,
             promoted_without,
             source_events,
+            abandonments,
         } = applied.catalog.safeguards.clone();
         let reasons = applied.catalog.cdc.earlier_reasons();
         let deliveries = applied.catalog.cdc.deliveries.iter();
@@ -192,6 +196,7 @@ impl Field {
             (!differing_uuids.is_empty()).then_some(Field::DifferingUuids(differing_uuids)),
             (!promoted_without.is_empty()).then_some(Field::PromotedWithout(promoted_without)),
             source_events.map(Field::SourceEvents),
+            (!abandonments.is_empty()).then_some(Field::Abandonments(abandonments)),
         ];
         let fields: Vec<Field> = fields.into_iter().flatten().collect();
         assert!(
@@ -217,6 +222,7 @@ impl Field {
             Field::DifferingUuids(servers) => safeguards.differing_uuids = servers,
             Field::PromotedWithout(servers) => safeguards.promoted_without = servers,
             Field::SourceEvents(events) => safeguards.source_events = Some(events),
+            Field::Abandonments(all) => safeguards.abandonments = all,
             Field::HeldBack(servers) => safeguards.held_back = servers,
             Field::SemiSyncExpected => safeguards.is_semi_sync_expected = true,
             Field::ServerCas(cas) => safeguards.server_cas = cas,

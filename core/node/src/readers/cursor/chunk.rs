@@ -2,6 +2,7 @@
 //! it is missing.
 
 use bytes::Bytes;
+use kingbus_api::dump_errors::DumpError;
 use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{Slice, Span};
 use kingbus_binlog::event::make_scn_event;
@@ -20,6 +21,15 @@ impl Cursor {
         view: &View<'_>,
         effects: &mut Vec<CursorEffect>,
     ) -> Step {
+        if let Some(barred) = &self.barred {
+            let announced = self.announced.as_ref().map(|file| &file.name);
+            let file = announced.or(self.begins_in.as_ref().map(|(_, name)| name));
+            if let Some(text) = barred.refusal_in(file.map_or("", String::as_str), &chunk.gtids) {
+                self.ended = true;
+                effects.push(CursorEffect::Refuse(DumpError::Abandoned, text));
+                return Step::Wait;
+            }
+        }
         if !self.cross_gap(span, chunk, view, effects) {
             return Step::Wait;
         }

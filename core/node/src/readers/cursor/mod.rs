@@ -18,7 +18,8 @@ mod usage;
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use kingbus_api::dump::{DumpRequest, Gaps};
+use kingbus_api::abandonment::Abandoned;
+use kingbus_api::dump::{DumpRequest, Gaps, OnAbandoned};
 use kingbus_api::dump_errors::DumpError;
 use kingbus_api::states::ReplicaState;
 use kingbus_base::injected::{Bug, injected};
@@ -179,6 +180,10 @@ pub(crate) struct Cursor {
     /// How long the disk read has been pending.
     pending_ticks: u64,
     pub(crate) ended: bool,
+    /// The number of abandonments that the dump allows for, unless it wants the stored bytes.
+    pub(crate) abandonments: Option<usize>,
+    /// What a dump from a binlog position must not reach.
+    barred: Option<Box<Abandoned>>,
 }
 
 /// Whether the cursor made progress.
@@ -226,6 +231,12 @@ impl Cursor {
             pending_read: None,
             pending_ticks: 0,
             ended: false,
+            abandonments: match request.on_abandoned {
+                OnAbandoned::Send => None,
+                OnAbandoned::Refuse => Some(view.applied.catalog.safeguards.abandonments.len()),
+                OnAbandoned::Decode(known) => Some(known),
+            },
+            barred: view.applied.abandoned().barring(&request).map(Box::new),
             request,
         };
         if let Some(coordinate) = cursor.request.place.take() {

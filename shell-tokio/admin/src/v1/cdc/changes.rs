@@ -13,7 +13,7 @@ use kingbus_api::input::position::Position;
 use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::stream_position::{Job, StreamPosition};
 use kingbus_base::invalid::InvalidValue;
-use kingbus_cdc::resume::{Resumption, Until};
+use kingbus_cdc::resume::{LinePosition, Resumption, Until};
 use kingbus_cdc::{StreamOptions, coverage};
 use kingbus_cdc_runtime::changes::{Output, Reader};
 use kingbus_log::state::cdc::CdcChange;
@@ -120,6 +120,19 @@ async fn begin(
             found => break found?,
         }
     };
+    if !catalog.safeguards.abandonments.is_empty()
+        && matches!(
+            after,
+            Position::Scn(_) | Position::Gtid(_) | Position::Gtids(_)
+        )
+    {
+        let received = match resumption.position()?.as_ref().and_then(LinePosition::of) {
+            Some(line) => streams.executed_through(line.scn).await?,
+            None => executed.clone(),
+        };
+        let checked = node.current_status().await?.check_consumer(&received);
+        checked.map_err(|refusal| (StatusCode::CONFLICT, refusal))?;
+    }
     let mut until = Until::Never;
     if let Some(text) = &asked.until {
         let end = change_range::parse("until", text)?;

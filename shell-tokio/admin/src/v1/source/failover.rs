@@ -8,8 +8,8 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use kingbus_admin_api::Done;
 use kingbus_admin_api::source::{
-    FailoverUpdate, NewCa, NewCandidate, NewComparison, NewFailover, NewSwitch, leaders_source,
-    source_after,
+    FailoverUpdate, NewCa, NewCandidate, NewComparison, NewFailover, NewLoss, NewSwitch,
+    leaders_source, source_after,
 };
 use kingbus_api::failover::{CandidateStatus, Check, CheckCode, FailoverStatus};
 use kingbus_api::refusal::{ErrorCode, Refusal};
@@ -336,6 +336,17 @@ pub(crate) async fn record_comparison(
         is_complete: body.complete,
     };
     port.done(|node| async move { node.record_comparison(server, result).await })
+        .await
+}
+
+pub(crate) async fn accept_loss(
+    port: Port,
+    body: JsonBody<NewLoss>,
+) -> Result<Json<Done>, Response> {
+    let body = body.parse().map_err(bad_request)?;
+    let server = server(&body.server).map_err(bad_request)?;
+    info!("request to abandon the transactions that {server} is missing");
+    port.done(|node| async move { node.accept_loss(server, body.gtids).await })
         .await
 }
 

@@ -1,0 +1,65 @@
+//! Records that stored transactions are abandoned, and what can no longer be trusted because of that.
+
+use kingbus_api::abandonment::{Abandoned, Abandonment};
+use kingbus_binlog::gtid::GtidSet;
+use serde::{Deserialize, Serialize};
+
+use super::applied::Applied;
+use super::failover_state::Server;
+use super::safeguards::Safeguards;
+
+/// Stands among a server's differing tables until it has been compared. A replica of the new source gets the
+/// markers even if it has the rows, so its GTIDs prove nothing.
+pub const UNCOMPARED: &str = "the rows of abandoned transactions";
+
+/// It is stored as it is.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AcceptedLoss {
+    /// The server that was promoted without the transactions.
+    pub server: Server,
+    pub gtids: GtidSet,
+    /// The other servers that are known not to have them.
+    pub unaffected: Vec<Server>,
+}
+
+impl Applied {
+    pub fn abandoned(&self) -> Abandoned {
+        Abandoned::new(&self.catalog.safeguards.abandonments, &self.executed)
+    }
+
+    /// Has no effect when it is repeated.
+    pub(super) fn abandon(&mut self, loss: &AcceptedLoss) {
+        let mut gtids = loss.gtids.intersection(&self.executed);
+        for earlier in &self.catalog.safeguards.abandonments {
+            gtids.subtract(&earlier.gtids);
+        }
+        let Some(file) = self.file.as_ref().filter(|_| !gtids.is_empty()) else {
+            return;
+        };
+        let last_scn = self.scn();
+        let servers = self.catalog.servers();
+        let safeguards = &mut self.catalog.safeguards;
+        safeguards.abandonments.push(Abandonment {
+            gtids,
+            executed_count: self.executed.count(),
+            last_file: file.name.clone(),
+        });
+        safeguards.promoted_without.remove(&loss.server);
+        for server in servers {
+            if server != loss.server && !loss.unaffected.contains(&server) {
+                safeguards.require_comparison(server);
+            }
+        }
+        self.catalog.cdc.note_gap(last_scn, self.index);
+    }
+}
+
+impl Safeguards {
+    /// Marks a server whose past is unknown, if anything has been abandoned.
+    pub(super) fn require_comparison(&mut self, server: Server) {
+        if !self.abandonments.is_empty() && !server.is_service() {
+            let tables = self.differing_tables.entry(server).or_default();
+            tables.insert(UNCOMPARED.to_owned());
+        }
+    }
+}
