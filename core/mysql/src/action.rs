@@ -255,7 +255,7 @@ fn enable_semi_sync(settings: SemiSyncSettings, dialect: Dialect) -> Vec<String>
     all
 }
 
-fn commit(gtid: Gtid) -> Vec<String> {
+pub(crate) fn commit(gtid: Gtid) -> Vec<String> {
     // An unlogged GTID would count as purged.
     let assign = format!("SET SESSION sql_log_bin = 1, gtid_next = '{gtid}'");
     [

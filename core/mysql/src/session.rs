@@ -160,6 +160,21 @@ impl Session<'_> {
         gtids.map_err(|error| SessionError::unreadable(self.server, format!("{variable}: {error}")))
     }
 
+    /// Commits empty transactions in place of the abandoned ones, and their markers. Nothing else may be
+    /// applying those, and the caller must have checked that the server has none of their rows.
+    pub fn commit_empty_transactions(
+        &mut self,
+        executed: &GtidSet,
+        abandoned: &GtidSet,
+    ) -> Result<(), SessionError> {
+        for gtid in executed.missing_empty_transactions(abandoned) {
+            for statement in action::commit(gtid) {
+                self.execute(&statement)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Lists the databases and tables. Unlike a node, a command can afford any number of them.
     pub fn objects(&mut self) -> Result<BTreeSet<ObjectName>, SessionError> {
         let rows = self.rows(&objects_query())?;

@@ -9,7 +9,7 @@ use crate::history::gtids;
 use crate::inspection::{CHANNEL, Inspection};
 use crate::plan::Plan;
 use crate::world::{Task, World};
-use crate::{marker, settings, waits};
+use crate::{accept_loss, marker, settings, waits};
 
 /// Makes a server that has the source's data a replica of the nodes.
 pub struct Attach {
@@ -50,7 +50,10 @@ impl Attach {
         self.add_candidate(&target, &mut plan);
         self.enter_service(&target, &mut plan);
         let cluster = world.cluster()?;
-        plan.omission = (cluster.known_difference(server))
+        let is_uncompared =
+            self.as_candidate && !target.is_candidate() && !cluster.abandoned.is_empty();
+        let uncompared = is_uncompared.then_some("Run `kingbus replicas compare` for it first.");
+        plan.omission = (cluster.known_difference(server).or(uncompared))
             .map(|text| format!("{server} cannot be promoted. {text}"));
         Ok(plan)
     }
@@ -65,6 +68,7 @@ impl Attach {
         let errant = target.errant();
         let skipped = target.history.skipped_by(seen);
         let unavailable = target.unavailable(world)?;
+        let abandoned = seen.executed.applied_of(&target.cluster.abandoned);
         let acknowledges = target.source.semi_sync().is_some()
             && seen.is_on("rpl_semi_sync_replica_enabled")
             && target
@@ -74,6 +78,8 @@ impl Attach {
             Problem::GtidsOff(seen.variable("gtid_mode").to_owned())
         } else if let Some(id) = target.conflicting_id() {
             Problem::SameServerId(id)
+        } else if !abandoned.is_empty() {
+            Problem::HasAbandoned(gtids(&abandoned))
         } else if !errant.is_empty() && !self.is_forced {
             Problem::Errant(gtids(&errant))
         } else if !skipped.is_empty() {
@@ -139,6 +145,10 @@ impl Attach {
             settings::set_row_metadata(plan, server, seen, is_full);
         }
         redirect.stop(plan);
+        if !seen.executed.emptied().contains_set(&cluster.abandoned) {
+            let title = "Commit empty transactions in place of the abandoned ones";
+            plan.call(server, title, accept_loss::skip_abandoned);
+        }
         if seen.is_mariadb() {
             // A node refuses a position that it does not know yet.
             plan.call(

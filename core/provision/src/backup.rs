@@ -67,6 +67,10 @@ impl Subject {
         logged.union(&seen.replicated);
         let logged = check_gtids(world, &logged)?;
         let cluster = world.cluster()?;
+        let abandoned = logged.applied_of(&cluster.abandoned);
+        if !abandoned.is_empty() {
+            return Err(Problem::HasAbandoned(gtids(&abandoned)).of(server));
+        }
         let differs = cluster.known_difference(server).is_some() && cluster.source != *server;
         if differs && !force {
             let reason =

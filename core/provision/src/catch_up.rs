@@ -92,6 +92,10 @@ impl Job<'_> {
         }
         self.refresh()?;
         self.check_identity()?;
+        let abandoned = &self.cluster.abandoned;
+        if !self.seen.executed.emptied().contains_set(abandoned) {
+            return Err(Problem::NotEmptied(gtids(abandoned)).of(self.server));
+        }
         let missing = self.wait.missing().count();
         if missing == 0 {
             return Ok(0);

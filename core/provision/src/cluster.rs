@@ -22,6 +22,8 @@ pub struct Cluster {
     /// Includes `purged`.
     pub stored: GtidSet,
     pub purged: GtidSet,
+    /// The stored transactions that the source has replaced with empty ones.
+    pub abandoned: GtidSet,
     pub server_id: u32,
     pub server_uuid: Uuid,
     /// The MySQL ports of its nodes.

@@ -230,8 +230,8 @@ pub enum Problem {
     OneChannel,
     #[error(
         "is missing {0}, and has writes from after a promotion. The missing transactions could overwrite \
-         those rows. To see them, run `kingbus changes --until latest` with the server's GTID set in \
-         --after. To apply them anyway, add --force."
+         those rows. To see their tables, run `kingbus source accept-loss --dry-run` for the promoted \
+         server. To apply them anyway, add --force."
     )]
     HasNewerWrites(String),
     #[error(
@@ -326,8 +326,20 @@ pub enum Problem {
          Start it, and run this command again."
     )]
     NotRestarted(u64),
-    #[error("did not send all errant transactions: {0}. Nothing was erased.")]
+    #[error("did not send all requested transactions: {0}. Nothing was erased.")]
     NotSaved(String),
+    #[error(
+        "has applied the abandoned transactions {0}, which the source does not have. Run `kingbus replicas \
+         rebuild`."
+    )]
+    HasAbandoned(String),
+    #[error(
+        "has no empty transactions in place of the abandoned {0}. Replicate those from the source, or run \
+         `kingbus replicas attach`."
+    )]
+    NotEmptied(String),
+    #[error("cannot become the source this way: {0}.")]
+    NoLossToAccept(String),
 }
 
 impl Problem {

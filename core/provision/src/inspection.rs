@@ -93,7 +93,8 @@ impl Inspection {
 
     /// Returns the transactions that it needs, and that neither the nodes nor the archive have.
     pub(crate) fn unavailable(&self, world: &mut dyn World) -> Result<GtidSet, Error> {
-        let purged = self.cluster.purged.minus(&self.seen.executed);
+        let mut purged = self.cluster.purged.minus(&self.seen.executed);
+        purged.subtract(&self.cluster.abandoned);
         if purged.is_empty() {
             return Ok(purged);
         }

@@ -9,6 +9,7 @@
 
 #![forbid(unsafe_code)]
 
+mod accept_loss;
 mod attach;
 pub mod backup;
 mod catch_up;
@@ -30,6 +31,7 @@ mod settings;
 mod waits;
 mod world;
 
+pub use self::accept_loss::Loss;
 pub use self::attach::Attach;
 pub use self::catch_up::CatchUp;
 pub use self::channel::{Ca, ChannelSettings};

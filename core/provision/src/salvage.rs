@@ -1,14 +1,18 @@
-//! Copies a server's errant transactions from its binlog into a binlog file of their own.
+//! Copies some of a server's transactions from its binlog into a binlog file of their own.
 
 use bytes::BytesMut;
-use kingbus_binlog::event::{Checksum, FormatDescription, GtidEvent, Header, MAGIC, kind, mariadb};
+use kingbus_base::sql::string_without_escapes as quoted;
+use kingbus_binlog::event::{
+    Checksum, FormatDescription, GtidEvent, Header, MAGIC, Query, kind, mariadb,
+};
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::failover_state::Server;
-use kingbus_mysql::printable;
+use kingbus_mysql::{SessionError, on, printable};
 use kingbus_protocol::packet::Inbound;
 
 use crate::error::{Error, Problem};
 use crate::history::{History, gtids};
+use crate::world::World;
 
 /// The longest event that a server sends, with its packet's first byte.
 const PACKET_BYTES_MAX: usize = (1 << 30) + 1_024;
@@ -23,12 +27,63 @@ const DUMP_FLAGS_MARIADB: u16 = 3;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Salvage {
     pub(crate) server: Server,
-    /// No earlier file has an errant transaction.
+    /// No earlier file has a wanted transaction.
     pub(crate) first_file: String,
-    pub(crate) history: History,
-    /// The last errant transaction of each range. MariaDB's sequence numbers can have gaps.
+    pub(crate) wanted: Wanted,
+    /// The last wanted transaction of each range. MariaDB's sequence numbers can have gaps.
     pub(crate) expected: GtidSet,
     pub(crate) is_mariadb: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Wanted {
+    Errant(History),
+    These(GtidSet),
+}
+
+impl Wanted {
+    fn among(&self, gtids: &GtidSet) -> GtidSet {
+        match self {
+            Wanted::Errant(history) => history.errant_among(gtids),
+            Wanted::These(wanted) => wanted.intersection(gtids),
+        }
+    }
+
+    /// Returns the last binlog file that no wanted transaction precedes. If there is none, returns the first
+    /// file, and those before it.
+    pub(crate) fn locate(
+        &self,
+        world: &mut dyn World,
+        server: &Server,
+    ) -> Result<Option<(String, GtidSet)>, Error> {
+        let mut found = None;
+        for row in on(world, server).rows("SHOW BINARY LOGS")?.iter().rev() {
+            let file = row.first().cloned().unwrap_or_default();
+            let earlier = self.among(&gtids_before(world, server, &file)?);
+            let is_first = earlier.is_empty();
+            found = Some((file, earlier));
+            if is_first {
+                break;
+            }
+        }
+        Ok(found)
+    }
+}
+
+/// Reads the GTIDs that precede a binlog file from its first events.
+fn gtids_before(world: &mut dyn World, server: &Server, file: &str) -> Result<GtidSet, Error> {
+    let events =
+        on(world, server).rows(&format!("SHOW BINLOG EVENTS IN {} LIMIT 3", quoted(file)))?;
+    let list = events.iter().find_map(|row| match row.as_slice() {
+        [_, _, kind, .., info] if kind == "Previous_gtids" || kind == "Gtid_list" => {
+            Some(info.as_str())
+        }
+        _ => None,
+    });
+    let text = list.unwrap_or_default().trim_matches(['[', ']']);
+    text.parse().map_err(|error| {
+        SessionError::unreadable(server, format!("{}: {error}", printable(file))).into()
+    })
 }
 
 /// Turns the server's response into the bytes of the file.
@@ -37,8 +92,10 @@ pub struct SalvageReader<'a> {
     inbound: Inbound,
     checksum: Checksum,
     has_magic: bool,
-    is_errant: bool,
+    /// The GTID of the current transaction, if it is wanted.
+    current: GtidSet,
     saved: GtidSet,
+    with_changes: GtidSet,
 }
 
 impl Salvage {
@@ -70,8 +127,9 @@ impl Salvage {
             inbound: Inbound::new(PACKET_BYTES_MAX),
             checksum: Checksum::None,
             has_magic: false,
-            is_errant: false,
+            current: GtidSet::new(),
             saved: GtidSet::new(),
+            with_changes: GtidSet::new(),
         }
     }
 }
@@ -114,28 +172,38 @@ impl SalvageReader<'_> {
                     out.extend_from_slice(&MAGIC);
                 }
                 out.extend_from_slice(event);
-                self.is_errant = false;
+                self.current = GtidSet::new();
                 return Some(());
             }
             kind::ROTATE | kind::STOP | kind::ANONYMOUS_GTID => None,
             kind::GTID | kind::GTID_TAGGED => GtidEvent::parse(event, self.checksum).ok()?.gtid,
             kind::MARIADB_GTID => Some(mariadb::Begin::parse(event, self.checksum).ok()?.gtid),
             _ => {
-                if self.is_errant {
+                if !self.current.is_empty() {
                     out.extend_from_slice(event);
+                    if !self.is_boundary(event) {
+                        self.with_changes.union(&self.current);
+                    }
                 }
                 return Some(());
             }
         };
-        let errant = self
-            .salvage
-            .history
-            .errant_among(&gtid.into_iter().collect());
-        self.is_errant = !errant.is_empty();
-        if self.is_errant {
-            self.saved.union(&errant);
+        self.current = self.salvage.wanted.among(&gtid.into_iter().collect());
+        if !self.current.is_empty() {
+            self.saved.union(&self.current);
             out.extend_from_slice(event);
         }
         Some(())
+    }
+
+    fn is_boundary(&self, event: &[u8]) -> bool {
+        Header::parse(event).is_some_and(|head| head.kind == kind::QUERY)
+            && Query::parse(event, self.checksum)
+                .is_ok_and(|query| matches!(query.statement, b"BEGIN" | b"COMMIT"))
+    }
+
+    /// Returns the wanted transactions that were empty.
+    pub fn empty(&self) -> GtidSet {
+        self.saved.minus(&self.with_changes)
     }
 }

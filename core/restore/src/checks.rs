@@ -86,6 +86,7 @@ fn backup_blockers(server: &Server<'_>, target: &Target, settings: &Settings) ->
     let (executed, mut all) = (&server.seen.executed, Vec::new());
     let local = local_gtids(&server.seen, target);
     all.extend(later_blocker(&executed.minus(&local), target));
+    all.extend(abandoned_blocker(executed, target));
     all.extend(local_blocker(&server.seen, target, settings));
     // The backup of a server that has only just got GTIDs has none.
     let may_lack_gtids =
@@ -142,6 +143,16 @@ pub(crate) fn later_blocker(executed: &GtidSet, target: &Target) -> Option<Strin
         format!(
             "The server already has transactions from after the target: {}. Restore an older backup.",
             shown(&later)
+        )
+    })
+}
+
+pub(crate) fn abandoned_blocker(executed: &GtidSet, target: &Target) -> Option<String> {
+    let applied = executed.applied_of(&target.abandoned);
+    (!applied.is_empty()).then(|| {
+        format!(
+            "The backup has abandoned transactions, which the source does not: {}. Restore another one.",
+            shown(&applied)
         )
     })
 }

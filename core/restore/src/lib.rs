@@ -48,6 +48,8 @@ pub struct Target {
     pub known: GtidSet,
     /// What the nodes and the archive can send.
     pub available: GtidSet,
+    /// The transactions up to the target that become empty ones.
+    pub abandoned: GtidSet,
     /// The IDs of the servers on which the transactions to apply originated.
     pub server_ids: Vec<u32>,
     /// The release that wrote the last of them.
@@ -58,6 +60,16 @@ pub struct Target {
 }
 
 impl Target {
+    /// Replaces those of these transactions that precede the target with empty ones.
+    pub fn without(mut self, abandoned: &GtidSet) -> Target {
+        self.abandoned = abandoned.intersection(&self.expected);
+        let empty = self.abandoned.with_markers();
+        for gtids in [&mut self.expected, &mut self.known, &mut self.available] {
+            gtids.union(&empty);
+        }
+        self
+    }
+
     /// Returns the series to which a server must be upgraded between loading a backup of this release and
     /// applying the binlog. A backup loads only into its own series.
     pub fn upgrade_after(&self, backup: Release) -> Option<String> {
@@ -69,6 +81,7 @@ impl Target {
     pub fn check_way_from(&self, backup: &GtidSet) -> Result<(), RestoreError> {
         let blockers = [
             checks::later_blocker(backup, self),
+            checks::abandoned_blocker(backup, self),
             checks::gap_blocker(backup, self),
         ];
         checks::refuse(blockers.into_iter().flatten().collect())

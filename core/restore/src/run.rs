@@ -134,7 +134,7 @@ impl<'a> Restore<'a> {
         };
         if restore.watch.total() > 0 {
             restore
-                .replicate(&target.service_tables.ignored())
+                .replicate(target)
                 .map_err(|error| restore.abandon(error))?;
         }
         Ok(restore)
@@ -257,7 +257,8 @@ impl<'a> Restore<'a> {
         Ok(())
     }
 
-    fn replicate(&mut self, ignored: &[&str]) -> Result<(), RestoreError> {
+    fn replicate(&mut self, target: &Target) -> Result<(), RestoreError> {
+        self.server.commit_empty_transactions(&target.abandoned)?;
         self.watch_clients()?;
         self.change("replica_parallel_type", "LOGICAL_CLOCK")?;
         self.change(
@@ -273,7 +274,7 @@ impl<'a> Restore<'a> {
         self.change_if_permitted("innodb_strict_mode", "OFF")?;
         self.server
             .act(&Action::Connect(String::new()), &self.settings.account)?;
-        self.ignore(ignored)?;
+        self.ignore(&target.service_tables.ignored())?;
         self.server.act(
             &Action::Start(String::new(), Threads::Both),
             &self.settings.account,

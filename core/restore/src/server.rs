@@ -160,6 +160,14 @@ impl<'a> Server<'a> {
             .map(drop)
     }
 
+    pub(crate) fn commit_empty_transactions(
+        &mut self,
+        abandoned: &GtidSet,
+    ) -> Result<(), RestoreError> {
+        assert!(self.is_locked, "committed without the lock");
+        Ok(on(self.io, self.address).commit_empty_transactions(&self.seen.executed, abandoned)?)
+    }
+
     /// The channel does not verify certificates, and MariaDB would keep that setting for the next one.
     pub(crate) fn reset_verification(&mut self) -> Result<(), RestoreError> {
         assert!(self.is_locked, "changed a channel without the lock");

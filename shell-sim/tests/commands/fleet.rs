@@ -5,7 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use kingbus_api::dump::split_until;
+use kingbus_api::abandonment::{Abandoned, Abandonment};
+use kingbus_api::dump::{DumpRequest, OnAbandoned, split_until};
 use kingbus_api::failover::{CandidateStatus, Check, CheckCode};
 use kingbus_binlog::gtid::{Gtid, GtidSet, Uuid};
 use kingbus_log::state::failover_state::Server as Address;
@@ -35,6 +36,7 @@ pub(super) struct Fleet {
     /// What the cluster has stored, in order. An entry's SCN is its number.
     pub(super) log: Vec<Gtid>,
     pub(super) purged: GtidSet,
+    pub(super) abandonments: Vec<Abandonment>,
     /// Whether each candidate is in maintenance mode.
     pub(super) candidates: BTreeMap<usize, bool>,
     /// The writes that a source has acknowledged.
@@ -43,6 +45,8 @@ pub(super) struct Fleet {
     pub(super) unsaved: GtidSet,
     /// What has happened. It is printed if the test fails.
     pub(super) trace: Vec<String>,
+    /// Whether the cluster refuses the server that another tool has promoted.
+    pub(super) is_source_in_doubt: bool,
     has_cluster: bool,
     failover_began_ms: Option<u64>,
     starts_at_ms: BTreeMap<usize, u64>,
@@ -72,10 +76,12 @@ impl Fleet {
             source: FIRST_SOURCE,
             log: Vec::new(),
             purged: GtidSet::new(),
+            abandonments: Vec::new(),
             candidates: BTreeMap::new(),
             acknowledged: GtidSet::new(),
             unsaved: GtidSet::new(),
             trace: vec![format!("seed {seed}, {version:?}")],
+            is_source_in_doubt: false,
             has_cluster: false,
             failover_began_ms: None,
             starts_at_ms: BTreeMap::new(),
@@ -113,6 +119,22 @@ impl Fleet {
 
     pub(super) fn stored(&self) -> GtidSet {
         self.log.iter().copied().collect()
+    }
+
+    pub(super) fn abandoned(&self) -> Abandoned {
+        Abandoned::new(&self.abandonments, &self.stored())
+    }
+
+    /// Kills the source for good, and makes the standby writable without asking the cluster.
+    pub(super) fn promote_by_another_tool(&mut self) {
+        self.servers[self.source].kill();
+        self.candidates.remove(&self.source);
+        self.make_source(STANDBY);
+        self.is_source_in_doubt = true;
+        self.acknowledged = self.servers[STANDBY].rows();
+        let promoted = &mut self.servers[STANDBY];
+        promoted.assign("rpl_semi_sync_source_enabled", "OFF");
+        promoted.options.variables = vec![("read_only", "OFF".to_owned())];
     }
 
     pub(super) fn note(&mut self, event: impl std::fmt::Display) {
@@ -238,6 +260,7 @@ impl Fleet {
             has_retention_policy: true,
             stored: self.stored(),
             purged: self.purged.clone(),
+            abandoned: self.abandoned().gtids,
             server_id: NODE_ID.into(),
             server_uuid: Uuid([NODE_ID; 16]),
             nodes: vec![Address {
@@ -298,6 +321,11 @@ impl Fleet {
     }
 
     fn ingest(&mut self) {
+        let required = self.abandoned().gtids.with_markers();
+        let executed = self.servers[self.source].executed();
+        if self.is_source_in_doubt || !executed.contains_set(&required) {
+            return;
+        }
         let Some(session) = self.dump(self.node_uuid(), self.source, true) else {
             return;
         };
@@ -368,7 +396,8 @@ impl Fleet {
                 let end =
                     split_until(&channel.user).map_or(self.log.len(), |(_, scn)| scn.0 as usize);
                 let next = self.log[..end].iter().copied().find(is_new);
-                (next, !fetched.contains_set(&self.purged))
+                let is_refused = !fetched.contains_set(&self.purged) || self.refuses(&fetched);
+                (next, is_refused)
             }
         };
         if is_refused {
@@ -379,6 +408,19 @@ impl Fleet {
             channel.receive(gtid, self.now_ms);
         }
         self.servers[server].channels[0] = channel;
+    }
+
+    fn refuses(&self, executed: &GtidSet) -> bool {
+        if self.abandonments.is_empty() {
+            return false;
+        }
+        let request = DumpRequest {
+            executed: executed.clone(),
+            place: None,
+            on_abandoned: OnAbandoned::Refuse,
+            ..DumpRequest::from_file("repl", "")
+        };
+        self.abandoned().refusal(&request).is_some()
     }
 
     fn is_ready(&self, server: usize) -> bool {

@@ -1,16 +1,13 @@
 //! Plans saving a server's errant transactions before it is erased.
 
 use kingbus_api::failover::CheckCode;
-use kingbus_base::sql::string_without_escapes as quoted;
 use kingbus_binlog::gtid::{Gtid, GtidSet};
-use kingbus_log::state::failover_state::Server;
-use kingbus_mysql::{SessionError, on, printable};
 
 use crate::error::Error;
 use crate::history::gtids;
 use crate::inspection::Inspection;
 use crate::plan::Plan;
-use crate::salvage::Salvage;
+use crate::salvage::{Salvage, Wanted};
 use crate::world::{Task, World};
 
 pub(super) fn save(
@@ -57,16 +54,9 @@ fn locate(world: &mut dyn World, target: &Inspection) -> Result<(Option<Salvage>
     if !target.seen.is_on("log_bin") {
         return Ok((None, errant));
     }
-    let (mut first_file, mut purged) = (String::new(), errant.clone());
-    for row in on(world, server).rows("SHOW BINARY LOGS")?.iter().rev() {
-        first_file = row.first().cloned().unwrap_or_default();
-        purged = target
-            .history
-            .errant_among(&gtids_before(world, server, &first_file)?);
-        if purged.is_empty() {
-            break;
-        }
-    }
+    let wanted = Wanted::Errant(target.history.clone());
+    let located = wanted.locate(world, server)?;
+    let (first_file, mut purged) = located.unwrap_or((String::new(), errant.clone()));
     purged.union(&errant.intersection(&target.seen.purged));
     let mut logged = errant.clone();
     if target.seen.is_mariadb() {
@@ -83,25 +73,9 @@ fn locate(world: &mut dyn World, target: &Inspection) -> Result<(Option<Salvage>
     let salvage = (!expected.is_empty()).then(|| Salvage {
         server: server.clone(),
         first_file,
-        history: target.history.clone(),
+        wanted,
         expected,
         is_mariadb: target.seen.is_mariadb(),
     });
     Ok((salvage, purged))
-}
-
-/// Reads the GTIDs that precede a binlog file from its first events.
-fn gtids_before(world: &mut dyn World, server: &Server, file: &str) -> Result<GtidSet, Error> {
-    let events =
-        on(world, server).rows(&format!("SHOW BINLOG EVENTS IN {} LIMIT 3", quoted(file)))?;
-    let list = events.iter().find_map(|row| match row.as_slice() {
-        [_, _, kind, .., info] if kind == "Previous_gtids" || kind == "Gtid_list" => {
-            Some(info.as_str())
-        }
-        _ => None,
-    });
-    let text = list.unwrap_or_default().trim_matches(['[', ']']);
-    text.parse().map_err(|error| {
-        SessionError::unreadable(server, format!("{}: {error}", printable(file))).into()
-    })
 }

@@ -250,15 +250,17 @@ impl Rebuild {
             plan.sql_past_fence(server, seen.is_on("super_read_only"), title, events);
         }
         self.attach.replicate(world, &target, &mut plan)?;
-        if target.is_candidate() {
+        settings::make_read_only(&mut plan, server, seen);
+        self.attach.add_candidate(&target, &mut plan);
+        // After an abandonment, a new candidate counts as different too.
+        if target.is_candidate() || self.attach.as_candidate && !target.cluster.abandoned.is_empty()
+        {
             plan.task(
                 server,
                 "Clear the result of its last comparison",
                 Task::ForgetDifferences,
             );
         }
-        settings::make_read_only(&mut plan, server, seen);
-        self.attach.add_candidate(&target, &mut plan);
         marker::remove(world, &target, &mut plan)?;
         self.attach.enter_service(&target, &mut plan);
         Ok(plan)

@@ -1,6 +1,7 @@
 //! Implements the commands that log in to MySQL servers with an operator's account, to prepare, attach,
 //! rebuild or compare them.
 
+pub(crate) mod accept_loss;
 pub(crate) mod catch_up;
 pub(crate) mod compare;
 pub(crate) mod compare_world;

@@ -131,6 +131,7 @@ impl ProvisionWorld {
             has_retention_policy: status.retention_agreed || !status.retention.is_unlimited(),
             stored: status.executed.clone(),
             purged: status.purged.clone(),
+            abandoned: status.abandoned().gtids,
             server_id: settings.server_id,
             server_uuid: settings
                 .server_uuid

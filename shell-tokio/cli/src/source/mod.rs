@@ -25,6 +25,7 @@ use super::client::node_args::NodeArgs;
 use super::client::operation;
 use super::client::{Client, is_unset};
 use super::option_files::{optional_text, secret};
+use super::servers::accept_loss::AcceptLossArgs;
 use super::servers::prepare::{PrepareArgs, SemiSyncArgs};
 use super::status::{self, text};
 use super::terminal::output::{Incomplete, detail, is_json, message, pretty, say};
@@ -78,6 +79,11 @@ pub(crate) enum SourceCommand {
         /// The SHA-256 of the CA's public key, as the alert server-unverified shows it
         fingerprint: String,
     },
+    /// Continue with a server that another tool has promoted although it was missing stored transactions
+    ///
+    /// It saves those transactions to a file in the current directory, and abandons them: replicas and
+    /// restores get empty transactions instead, and whatever has received them must be rebuilt.
+    AcceptLoss(Box<AcceptLossArgs>),
     /// Pause replication, like STOP REPLICA. This blocks commits on a semi-sync source
     Pause {
         #[command(flatten)]
@@ -174,6 +180,7 @@ impl SourceCommand {
             SourceCommand::Prepare(prepare) => prepare.run(),
             SourceCommand::EnableSemiSync(semi_sync) => semi_sync.run(true),
             SourceCommand::DisableSemiSync(semi_sync) => semi_sync.run(false),
+            SourceCommand::AcceptLoss(loss) => loss.run(),
             SourceCommand::AcceptCa {
                 node,
                 server,

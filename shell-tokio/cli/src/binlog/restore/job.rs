@@ -265,7 +265,7 @@ impl<'a> Job<'a> {
             let has_filters = kingbus_restore::check(&mut server, &self.target, &self.settings)?;
             Ok((has_filters, Tables::of(&mut server)?))
         })?;
-        let expected = &self.target.expected;
+        let expected = &self.point.executed;
         match writes::service_tables(client, &self.executed, expected, has_filters) {
             Ok(found) => self.target.service_tables = found,
             Err(error) if has_filters => {

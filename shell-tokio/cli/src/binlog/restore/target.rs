@@ -70,14 +70,17 @@ pub(super) fn target(client: &Client, point: &RestorePoint, executed: &GtidSet) 
         }
     }
     server_ids.sort_unstable();
-    Ok(Target {
+    let status = fetch_status(client)?.status;
+    let abandoned = status.abandoned().gtids;
+    let target = Target {
         expected: point.executed.clone(),
-        known: fetch_status(client)?.status.executed,
+        known: status.executed,
         available,
         server_ids,
         release: last_file.map(|file| release_of(client, file)).transpose()?,
         ..Target::default()
-    })
+    };
+    Ok(target.without(&abandoned))
 }
 
 /// Reads the version of the server that wrote a file from its first event.

@@ -1,0 +1,238 @@
+//! Implements `kingbus source accept-loss`.
+
+use std::fmt::Write as _;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Result, bail, ensure};
+use clap::Args;
+use kingbus_admin_api::binlog::{Wanted, all_replicas};
+use kingbus_admin_api::endpoints;
+use kingbus_admin_api::inspection::TopQuery;
+use kingbus_admin_api::source::NewLoss;
+use kingbus_api::status::Status;
+use kingbus_archive::Excerpt;
+use kingbus_base::text::printable;
+use kingbus_binlog::event::MAGIC;
+use kingbus_binlog::gtid::{Gtid, GtidSet};
+use kingbus_binlog::scn::Scn;
+use kingbus_log::state::consumers::ARCHIVE;
+use kingbus_log::state::failover_state::Server;
+use kingbus_provision::{Loss, candidate_address};
+use serde_json::json;
+
+use super::login_args::LoginArgs;
+use super::provision_world::ProvisionWorld;
+use super::{salvage, server};
+use crate::client::Client;
+use crate::client::node_args::NodeArgs;
+use crate::client::polling::Poll;
+use crate::client::remote_files::RemoteFile;
+use crate::status::{fetch_status, wait_until_streaming};
+use crate::terminal::confirm::ConfirmArgs;
+use crate::terminal::interrupt::say_on_interrupt;
+use crate::terminal::output::{Incomplete, done};
+
+/// Ingest retries a source that it has refused well within this time.
+const INGEST_TIMEOUT: Duration = Duration::from_secs(60);
+
+const TABLES_SHOWN: usize = 100;
+
+const NEXT_STEPS: &str = "Next, take a backup, and see `kingbus status` for the replicas to rebuild or \
+    attach, the candidates to compare, and the sinks to repair.";
+
+#[derive(Debug, Args)]
+pub(crate) struct AcceptLossArgs {
+    /// The candidate that another tool has promoted
+    #[arg(value_name = "HOST[:PORT]", value_parser = server)]
+    server: Server,
+    #[command(flatten)]
+    confirm: ConfirmArgs,
+    #[command(flatten)]
+    login: LoginArgs,
+    #[command(flatten)]
+    node: NodeArgs,
+}
+
+impl AcceptLossArgs {
+    pub(crate) fn run(self) -> Result<()> {
+        let client = self.node.client()?;
+        let mut world = ProvisionWorld::new(self.login.connections(&client)?, Some(client.clone()));
+        let server = candidate_address(&mut world, &self.server)?.unwrap_or(self.server);
+        let status = fetch_status(&client)?.status;
+        let recorded = status.promoted_without.get(&server.to_string());
+        let loss = Loss::of(&mut world, &server, &recorded.cloned().unwrap_or_default())?;
+        let empty = match &loss.doubtful {
+            Some(gtids) => salvage::read(&world.connections, &server, gtids, &mut |_| Ok(()))?.1,
+            None => GtidSet::new(),
+        };
+        let lost = loss.to_abandon(&empty)?;
+        let mut file = None;
+        if lost.is_empty() {
+            let source = &status.source;
+            let is_source =
+                (source.host.as_ref(), source.port) == (Some(&server.host), Some(server.port));
+            ensure!(
+                is_source && !status.abandonments.is_empty(),
+                "{server} is not missing any transaction, so there is no loss to accept."
+            );
+            let effect = format!(
+                "Finish an earlier run, if {server} has any empty transactions left to commit.\n"
+            );
+            if !self.confirm.proceed("Proceed?", || Ok(effect))? {
+                return Ok(());
+            }
+        } else {
+            let effect = describe(&client, &status, &server, &lost)?;
+            if !self.confirm.insist("Abandon them?", &effect)? {
+                return Ok(());
+            }
+            file = Some(save(&client, &server, &lost)?);
+            say_on_interrupt("Interrupted. Run the same command again to resume.");
+            client.call(&endpoints::ACCEPT_LOSS.body(&NewLoss {
+                server: server.to_string(),
+                gtids: lost.clone(),
+            }))?;
+        }
+        if let Err(error) = loss.commit(&mut world, &lost) {
+            bail!(Incomplete(format!(
+                "{error} Run the same command again to resume."
+            )));
+        }
+        wait_for_markers(&client)?;
+        let text = format!("Replicating from {server}. {NEXT_STEPS}");
+        done(&text, json!({ "abandoned": lost, "file": file }))
+    }
+}
+
+/// Describes the transactions, and who has them. Fails if they could have changed the schema history.
+fn describe(client: &Client, status: &Status, server: &Server, lost: &GtidSet) -> Result<String> {
+    let top = client.get(&endpoints::TOP.query(&TopQuery {
+        since: Some(format!("scn:{}", first_scn(client, lost)?)),
+        until: None,
+        tables: None,
+        limit: Some(TABLES_SHOWN),
+    }))?;
+    if let Some(first) = top.uncounted.first() {
+        bail!(
+            "{} is DDL or a statement-format write, which cannot be abandoned. Apply the missing \
+             transactions with `kingbus replicas catch-up {server} --force`, or add a new stream.",
+            first.gtid
+        );
+    }
+    let mut text = format!(
+        "{server} is missing {} transaction(s): {lost}\n",
+        lost.count()
+    );
+    for table in &top.tables {
+        let name = format!("{}.{}", table.database, table.table);
+        let name = printable(&name);
+        let (inserts, updates, deletes) = (table.inserts, table.updates, table.deletes);
+        writeln!(
+            text,
+            "  {name}: {inserts} inserted, {updates} updated, {deletes} deleted"
+        )?;
+    }
+    text += "They are saved to a file and abandoned, and that server becomes the source.\n";
+    let replicas = all_replicas(status)
+        .into_iter()
+        .map(|replica| replica.report);
+    let replicas = replicas
+        .filter(|report| {
+            !report
+                .lacks
+                .as_ref()
+                .is_some_and(|lacks| lacks.contains_set(lost))
+        })
+        .map(|report| report.name.unwrap_or(report.client));
+    let sinks = Vec::from_iter(status.sinks.iter().map(|sink| sink.name.clone()));
+    let consumers = status.consumers.iter().filter(|one| {
+        one.behind < lost.count() && one.name != ARCHIVE && !sinks.contains(&one.name)
+    });
+    for (consequence, names) in [
+        (
+            "These replicas have received them, and are refused",
+            Vec::from_iter(replicas),
+        ),
+        (
+            "These consumers have received them",
+            consumers.map(|one| one.name.clone()).collect(),
+        ),
+        ("All tables of these sinks become stale", sinks),
+    ] {
+        if !names.is_empty() {
+            writeln!(text, "{consequence}: {}", printable(&names.join(", ")))?;
+        }
+    }
+    Ok(text + "Backups that contain them can no longer be restored.\n")
+}
+
+fn first_scn(client: &Client, gtids: &GtidSet) -> Result<Scn> {
+    let mut firsts = Vec::from_iter(gtids.ranges().map(|(tsid, gno, _)| Gtid { tsid, gno }));
+    firsts.dedup_by_key(|gtid| gtid.tsid);
+    let mut first = Scn(u64::MAX);
+    for gtid in firsts {
+        let wanted = Wanted {
+            gtid: Some(gtid.to_string()),
+            ..Wanted::default()
+        };
+        first = first.min(client.get(&endpoints::TRANSACTION.query(&wanted))?.scn);
+    }
+    Ok(first)
+}
+
+fn save(client: &Client, server: &Server, lost: &GtidSet) -> Result<PathBuf> {
+    let mut files = RemoteFile::own(client)?;
+    if files
+        .first()
+        .is_some_and(|first| first.before.intersects(lost))
+    {
+        files.splice(..0, RemoteFile::older(client, &files)?);
+    }
+    files.retain(|file| file.gtids.intersects(lost));
+    let mut unavailable = lost.clone();
+    files
+        .iter()
+        .for_each(|file| unavailable.subtract(&file.gtids));
+    ensure!(
+        unavailable.is_empty(),
+        "kingbus no longer has the binlog of {unavailable}, so nothing was changed. Add a new stream for \
+         {server}."
+    );
+    salvage::write_file("abandoned", server, |write| {
+        write(&MAGIC)?;
+        for file in &files {
+            let mut excerpt =
+                Excerpt::new(&file.name, &file.gtids, None, None).without(file.gtids.minus(lost));
+            let mut is_first = true;
+            file.read(client, |bytes| {
+                let mut kept = Vec::new();
+                excerpt.take(bytes, &mut kept)?;
+                let has_magic = !kept.is_empty() && std::mem::take(&mut is_first);
+                write(&kept[usize::from(has_magic) * MAGIC.len()..])
+            })?;
+            excerpt.finish()?;
+        }
+        Ok(lost.count())
+    })
+}
+
+/// The markers follow the server's own writes, so kingbus then has those too.
+fn wait_for_markers(client: &Client) -> Result<()> {
+    let mut poll = Poll::start();
+    loop {
+        let status = fetch_status(client)?.status;
+        let abandoned = status.abandoned().gtids;
+        if !abandoned.is_empty() && status.executed.emptied() == abandoned {
+            return Ok(());
+        }
+        if poll.is_over(INGEST_TIMEOUT) {
+            let state = wait_until_streaming(client);
+            let text = format!(
+                "The transactions are abandoned, but kingbus has not caught up yet. {state}"
+            );
+            bail!(Incomplete(text));
+        }
+        poll.pause();
+    }
+}
