@@ -1,8 +1,10 @@
-//! Runs `prepare`, `attach`, `rebuild` and `restore` against model servers. Between any two calls of a
-//! command there can be a write, a restart, a lost reply or a failover, and the command is then repeated.
+//! Runs `prepare`, `attach`, `rebuild`, `accept-loss` and `restore` against model servers. Between any two
+//! calls of a command there can be a write, a restart, a lost reply or a failover, and the command is then
+//! repeated.
 //!
 //! `KINGBUS_COMMAND_SEEDS=1000..5000` runs those seeds instead of the gate's.
 
+mod accept_loss;
 mod fleet;
 mod provision;
 mod restore;

@@ -248,7 +248,11 @@ fn no_step_runs_while_any_command_has_the_server() {
 }
 
 /// Runs the command once, with the operator's pause between its plan and its steps.
-fn run(procedure: &Procedure, world: &mut ModelWorld, attempt: u32) -> Result<(), Error> {
+pub(super) fn run(
+    procedure: &Procedure,
+    world: &mut ModelWorld,
+    attempt: u32,
+) -> Result<(), Error> {
     world.start(attempt);
     let result = procedure.plan(world).and_then(|plan| {
         world.before_call(true)?;
@@ -264,7 +268,7 @@ fn run(procedure: &Procedure, world: &mut ModelWorld, attempt: u32) -> Result<()
 
 /// The oracle for success: the target follows the source and has its rows. Only a write to a
 /// server that stays writable can come too late for the command.
-fn check_replica(world: &mut ModelWorld) {
+pub(super) fn check_replica(world: &mut ModelWorld) {
     let late = world.writes_after_last_read();
     world.stop_faults();
     let fleet = &mut world.fleet;
@@ -334,7 +338,7 @@ fn make_plain(fleet: &mut Fleet, server: usize) {
     mysql.restart();
 }
 
-fn attachment(as_candidate: bool) -> Attach {
+pub(super) fn attachment(as_candidate: bool) -> Attach {
     Attach {
         server: address(TARGET),
         channel: ChannelSettings {
@@ -348,7 +352,7 @@ fn attachment(as_candidate: bool) -> Attach {
     }
 }
 
-fn login() -> Login {
+pub(super) fn login() -> Login {
     Login {
         user: "repl".to_owned(),
         password: String::new(),

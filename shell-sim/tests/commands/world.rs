@@ -24,6 +24,7 @@ pub(super) struct ModelWorld {
     pub(super) fleet: Fleet,
     pub(super) rng: Rng,
     pub(super) has_restarts: bool,
+    pub(super) has_failovers: bool,
     /// The statement that starts each session.
     setup: &'static str,
     sessions: BTreeMap<usize, SessionId>,
@@ -60,6 +61,7 @@ impl ModelWorld {
             fleet,
             rng: rng.fork(),
             has_restarts: true,
+            has_failovers: true,
             setup,
             pending_load: None,
             unsaved_at_last_read: GtidSet::new(),
@@ -203,7 +205,7 @@ impl ModelWorld {
             Fault::Restart(server) if self.has_restarts => {
                 self.fleet.crash(server, self.rng.below(2_000))
             }
-            Fault::Failover => {
+            Fault::Failover if self.has_failovers => {
                 self.fleet.write(self.fleet.source);
                 self.fleet.fail_over();
             }
@@ -211,7 +213,7 @@ impl ModelWorld {
                 self.is_killed = true;
                 self.disconnect();
             }
-            Fault::Restart(_) | Fault::LostRequest | Fault::LostReply => {}
+            Fault::Restart(_) | Fault::Failover | Fault::LostRequest | Fault::LostReply => {}
         }
         // The command may be slow, and see only the outcome.
         if flip(&mut self.rng) {
@@ -221,7 +223,7 @@ impl ModelWorld {
     }
 
     /// Makes a request to the cluster.
-    fn request<T>(
+    pub(super) fn request<T>(
         &mut self,
         is_change: bool,
         request: impl FnOnce(&mut Fleet) -> Result<T, Error>,

@@ -23,7 +23,7 @@ const CHANNEL: [&str; 5] = [
 
 /// Starts a node that only follows failovers, and two candidates that replicate from the source. The last
 /// does so through the proxy.
-fn beside_a_tool(name: &str, version: Version) -> (ReplicaSet, Operator, Proxy) {
+pub(super) fn beside_a_tool(name: &str, version: Version) -> (ReplicaSet, Operator, Proxy) {
     let layout = Layout {
         servers: 3,
         versions: Versions::all(version),
@@ -64,16 +64,16 @@ fn channels(server: &Server) -> (usize, [String; 5], bool) {
     )
 }
 
-fn ids(server: &Server) -> Vec<u32> {
+pub(super) fn ids(server: &Server) -> Vec<u32> {
     server.rows("SELECT id FROM shop.items ORDER BY id")
 }
 
-fn kill_source(set: &mut ReplicaSet) {
+pub(super) fn kill_source(set: &mut ReplicaSet) {
     set.cluster.wait_executed(&set.servers[0].executed());
     set.servers[0].kill();
 }
 
-fn promote(server: &Server) {
+pub(super) fn promote(server: &Server) {
     server.run_translated(&[
         "STOP REPLICA",
         "RESET REPLICA ALL",

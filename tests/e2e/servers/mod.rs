@@ -1,5 +1,7 @@
 //! Tests the commands that prepare, attach, rebuild and compare MySQL servers.
 
+mod accept_loss;
+mod another_tool;
 mod attach;
 mod catch_up;
 mod compare;
