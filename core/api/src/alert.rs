@@ -226,6 +226,8 @@ kinds! {
     CertificateExpiring: Cluster,
     /// Another tool has promoted a server that was missing stored transactions.
     PromotedTooEarly: Cluster,
+    /// kingbus's password on the source expires within 30 days, or at a time that it cannot read.
+    PasswordExpiring: Cluster,
 }
 
 impl Kind {

@@ -202,6 +202,14 @@ impl Kind {
                 "Renew the server's certificate, and run `ALTER INSTANCE RELOAD TLS` there, or `FLUSH SSL` \
                  on MariaDB. Replace a stored one with `kingbus source set` or `kingbus candidates add`.",
             ),
+            Kind::PasswordExpiring => (
+                "password-expiring",
+                Warning,
+                "Once it has expired, the next reconnection to the source blocks semi-sync commits, and no \
+                 candidate can be promoted.",
+                "Change the password on the source, and run `kingbus source set --password-file FILE`. Or \
+                 exempt the account with `ALTER USER ... PASSWORD EXPIRE NEVER`.",
+            ),
             Kind::PromotedTooEarly => (
                 "promoted-too-early",
                 Critical,

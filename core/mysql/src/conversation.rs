@@ -184,6 +184,7 @@ impl Conversation {
                 Question::Settings,
                 Question::RdsRetention,
                 Question::Account,
+                Question::PasswordAge,
             ]
             .map(Step::Ask),
         );

@@ -11,6 +11,7 @@ mod events;
 mod gtid_wait;
 mod inexact;
 mod observation;
+mod password_expiry;
 mod privileges;
 mod questions;
 mod rows;

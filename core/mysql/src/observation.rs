@@ -98,6 +98,8 @@ pub struct Login {
     pub is_native: bool,
     /// After how many days its password expires, or 0.
     pub lifetime_days: u32,
+    /// How many days ago it was set, if it expires and the account may read that.
+    pub age_days: Option<u32>,
 }
 
 /// The name of a database or a table, in lower case.

@@ -13,7 +13,7 @@ use crate::rows::{
     channel, login, modern, named, object_name, open_writes, options, pairs, session,
 };
 use crate::session::is_user_database;
-use crate::{LOCK_WAIT_TIMEOUT, printable};
+use crate::{LOCK_WAIT_TIMEOUT, password_expiry, printable};
 
 /// The user-level lock that a session holds for as long as it may change the server.
 pub(crate) const LOCK: &str = "kingbus_failover";
@@ -183,6 +183,7 @@ pub enum Question {
     RdsRetention,
     /// The plugin and the password policy of this account.
     Account,
+    PasswordAge,
 }
 
 impl Question {
@@ -261,6 +262,7 @@ impl Question {
             Question::ZoneOffsets => return zone_offsets_query(&seen.variables),
             Question::Settings => SETTINGS,
             Question::Account => "SHOW CREATE USER CURRENT_USER()",
+            Question::PasswordAge => return password_expiry::age_query(seen),
             Question::RdsRetention => {
                 let is_rds = seen.variable("basedir").contains("/rdsdbbin/")
                     || seen
@@ -375,7 +377,13 @@ impl Question {
                 group.is_online = Some(false)
             }
             (Question::Identity, _) if code == UNKNOWN_VARIABLE => {}
-            (Question::RdsRetention | Question::ZoneOffsets | Question::Account, _) => {}
+            (
+                Question::RdsRetention
+                | Question::ZoneOffsets
+                | Question::Account
+                | Question::PasswordAge,
+                _,
+            ) => {}
             // A server without user-level locks can still be observed.
             (
                 Question::Admission | Question::LockBinlogStatus | Question::UnlockBinlogStatus,
@@ -459,6 +467,9 @@ impl Question {
                 seen.boot = seen.status.get("uptime")?.parse::<i128>().ok()? as i64;
             }
             Question::Account => seen.login = firsts().next().map(|row| login(row, seen)),
+            Question::PasswordAge => {
+                seen.login.as_mut()?.age_days = firsts().next().and_then(|days| days.parse().ok())
+            }
             Question::MariadbBoot => seen.boot = firsts().next()?.parse().ok()?,
             Question::Persisted => {
                 // The server keeps and ignores the variables of the other semi-sync plugin.

@@ -139,6 +139,7 @@ pub(crate) fn login(statement: &str, seen: &Observation) -> Login {
     Login {
         is_native: statement.contains(" IDENTIFIED WITH 'mysql_native_password'"),
         lifetime_days: lifetime.parse().unwrap_or(0),
+        age_days: None,
     }
 }
 

@@ -45,6 +45,7 @@ use self::v1::binlog::binlogs;
 pub use self::v1::cdc::audit::audit_cdc;
 use self::v1::cluster::operations::Operations;
 pub use self::v1::settings::export_settings;
+pub use self::v1::source::password_monitor::monitor_password;
 
 /// Maximum request body size. GTID sets can be long.
 const BODY_BYTES_MAX: usize = 4 << 20;

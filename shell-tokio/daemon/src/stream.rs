@@ -306,6 +306,11 @@ impl NewStream {
         });
         tasks.spawn_restarting("sink supervisor", streams, sinks::run);
         tasks.spawn_restarting("CDC audit", &self.ports.admin, kingbus_admin::audit_cdc);
+        tasks.spawn_restarting(
+            "password monitor",
+            &self.ports.admin,
+            kingbus_admin::monitor_password,
+        );
         let index = self.ports.admin.row_index.clone();
         let state = (index, streams.clone(), self.config.data.clone());
         tasks.spawn_restarting("row index", &state, |(index, streams, data)| {

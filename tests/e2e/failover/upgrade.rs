@@ -1,4 +1,4 @@
-//! Follows the guide to upgrading MySQL, while clients write.
+//! Follows the guide to upgrading MySQL while clients write, and the advice about kingbus's account.
 
 use std::time::Duration;
 
@@ -16,6 +16,26 @@ fn slow_mysql_is_upgraded_by_a_switchover() {
 #[test]
 fn slow_mariadb_is_upgraded_by_a_switchover() {
     upgrade(Version::Maria10_11, Version::Maria11_8);
+}
+
+#[test]
+fn slow_password_is_reported_before_it_expires() {
+    let set = ReplicaSet::start("password-expiry", Layout::PAIR);
+    let source = &set.servers[0];
+    source.run(&[&format!(
+        "ALTER USER {REPL} PASSWORD EXPIRE INTERVAL 40 DAY"
+    )]);
+    set.succeeds(&["source", "set", "--compression-algorithms", "zstd"]);
+    let text = set.wait_alert("password-expiring", "cannot read that date");
+    source.run(&[text.split('`').nth(1).expect("a statement")]);
+    set.wait_cleared(&["password-expiring"]);
+
+    source.run(&[&format!(
+        "ALTER USER {REPL} PASSWORD EXPIRE INTERVAL 30 DAY"
+    )]);
+    set.succeeds(&["source", "set", "--compression-algorithms", "zlib"]);
+    set.wait_alert("password-expiring", "within 30 day(s)");
+    set.wait_ready(1);
 }
 
 fn upgrade(from: Version, to: Version) {

@@ -5,7 +5,6 @@ use kingbus_api::failover::{CandidateStatus, CheckCode, FailoverStatus, Fence};
 use kingbus_api::standby;
 use kingbus_api::states::Commits;
 use kingbus_api::status::SourceStatus;
-use kingbus_base::sql;
 use kingbus_mysql::{FOREVER_MS, Observation};
 use kingbus_protocol::encryption::SslMode;
 use kingbus_source::Failure;
@@ -97,11 +96,7 @@ fn check_account(report: &mut Report, seen: &Observation) {
     let Some(login) = seen.login else {
         return;
     };
-    let (user, host) = seen
-        .account
-        .rsplit_once('@')
-        .unwrap_or((&seen.account, "%"));
-    let account = sql::account(user, host);
+    let account = seen.quoted_account();
     // MySQL 5.7 has no other plugin that 8.4 keeps.
     if login.is_native && !seen.is_mariadb() && seen.release().has_dynamic_privileges() {
         let text = format!(
@@ -113,17 +108,12 @@ fn check_account(report: &mut Report, seen: &Observation) {
         );
         report.warn("account", text, &fix);
     }
-    if login.lifetime_days > 0 {
-        let text = format!(
-            "The password of {account} expires {} days after it was set. The next reconnection then blocks \
-             semi-sync commits.",
-            login.lifetime_days
-        );
+    if let Some(text) = seen.password_expiry() {
         let fix =
             format!("Rotate it in time, or run `ALTER USER {account} PASSWORD EXPIRE NEVER`.");
         report.warn("account", text, &fix);
     }
-    report.otherwise_ok("account", "kingbus's password does not expire.");
+    report.otherwise_ok("account", "kingbus's password does not expire soon.");
 }
 
 fn semi_sync(report: &mut Report, seen: &Observation, status: &SourceStatus) {

@@ -77,6 +77,7 @@ pub(crate) struct Health {
     archive_corruption: Option<String>,
     /// The archiver's latest report on the backups.
     pub(crate) backup_alerts: Vec<(Kind, String)>,
+    pub(crate) password_expiry: Option<String>,
     pub(crate) certificate_problems: Vec<(Server, String)>,
     pub(crate) certificate_expiries: Vec<(Server, String)>,
 }

@@ -198,6 +198,8 @@ pub enum AdminInput {
     AdoptVersion(Version),
     /// Clear the alert about a gap in the archive.
     AcknowledgeArchiveGap { token: u64 },
+    /// The password on the source expires soon, or with `None` does not. There is no response.
+    PasswordExpiry(Option<String>),
     /// Abandon stored transactions, and make the server that was promoted without them the source.
     AcceptLoss {
         token: u64,

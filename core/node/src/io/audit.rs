@@ -154,6 +154,7 @@ impl Action {
             | AdminInput::ArchiveCorruption(_)
             | AdminInput::BackupAlerts(_)
             | AdminInput::CaReport(_)
+            | AdminInput::PasswordExpiry(_)
             | AdminInput::Restore(_)
             | AdminInput::Panics(_)
             | AdminInput::SchemaReport(..)

@@ -118,6 +118,7 @@ impl Node {
             AdminInput::Archive { error } => self.health.set_archive_error(error),
             AdminInput::ArchiveCorruption(text) => self.health.set_archive_corruption(text),
             AdminInput::BackupAlerts(alerts) => self.health.backup_alerts = alerts,
+            AdminInput::PasswordExpiry(text) => self.health.password_expiry = text,
             AdminInput::Panics(total) => self.health.panics.record(&self.state, total),
             AdminInput::ArchiveVerified { before, error } => {
                 self.retention_handler().archive_verified(before, error);

@@ -150,6 +150,9 @@ impl Reporter<'_> {
             if let Some(text) = &self.health.schema_near_limit {
                 add(Kind::SchemaHistoryFilling, text.clone());
             }
+            if let Some(text) = &self.health.password_expiry {
+                add(Kind::PasswordExpiring, text.clone());
+            }
             for (kind, text) in &self.health.backup_alerts {
                 add(*kind, text.clone());
             }

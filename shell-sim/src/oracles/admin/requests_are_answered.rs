@@ -40,6 +40,7 @@ impl Requests {
             | AdminInput::ArchiveCorruption(_)
             | AdminInput::BackupAlerts(_)
             | AdminInput::CaReport(_)
+            | AdminInput::PasswordExpiry(_)
             | AdminInput::Restore(_)
             | AdminInput::Panics(_)
             | AdminInput::SchemaReport(..)

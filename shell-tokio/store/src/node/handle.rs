@@ -449,6 +449,11 @@ impl NodeHandle {
         let _ = self.inbox.admin(AdminInput::BackupAlerts(alerts)).await;
     }
 
+    pub async fn report_password_expiry(&self, text: Option<String>) {
+        // Irrelevant if the node has stopped.
+        let _ = self.inbox.admin(AdminInput::PasswordExpiry(text)).await;
+    }
+
     /// Answers the node's request to verify the archive.
     pub async fn report_archive_verified(&self, before: Index, error: Option<String>) {
         let answer = AdminInput::ArchiveVerified { before, error };

@@ -1,6 +1,7 @@
 //! Serves the endpoints that show, configure, pause and test the source.
 
 pub(crate) mod failover;
+pub(crate) mod password_monitor;
 pub(crate) mod precheck;
 pub(crate) mod routing;
 
