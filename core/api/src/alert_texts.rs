@@ -428,7 +428,8 @@ impl Kind {
                 "A restore from the archive cannot get past this file. If the nodes still have it, the \
                  leader uploads it again and the alert clears.",
                 "Run `kingbus verify` against the leader. If no node has the file, restore the object from \
-                 the bucket's versions, or take a new backup and delete the file's remaining objects.",
+                 the bucket's versions and run it again, or take a new backup and delete the file's \
+                 remaining objects.",
             ),
             Kind::RecoveryGap => (
                 "recovery-gap",

@@ -347,7 +347,7 @@ impl Contents {
             let uploads = self.uploads_of(&file.name).map(|(name, _)| name.clone());
             names.extend(uploads.filter(|name| *name != file.object()));
             names.extend((!file.is_partial()).then(|| file.data_object()));
-            names.push(file.object());
+            names.extend([ObjectName::corruption_marker(&file.name), file.object()]);
         }
         names.retain(|name| self.objects.contains_key(name));
         names

@@ -22,6 +22,8 @@ const RECENT_FILES: usize = if cfg!(test) { 2 } else { 32 };
 pub struct ListingCache {
     objects: Objects,
     reads: BTreeMap<ObjectName, ManifestRead>,
+    /// The objects that mark corruption.
+    markers: BTreeSet<ObjectName>,
     /// The files whose objects have changed since the last evaluation.
     changed: BTreeSet<String>,
     /// The evaluation of the files with numbers below `boundary`, given the `unreadable` objects.
@@ -110,6 +112,9 @@ impl ListingCache {
             return;
         }
         self.forget_read(&name);
+        if matches!(name.kind, ObjectKind::Corrupt(_)) {
+            self.markers.insert(name.clone());
+        }
         match object {
             Some(object) => self.objects.insert_mut(name, object),
             None => drop(self.objects.remove_mut(&name)),
@@ -164,8 +169,26 @@ impl ListingCache {
             .collect()
     }
 
-    /// Returns what [`Contents::new`] would.
-    pub fn contents(&mut self, unreadable: BTreeSet<ObjectName>) -> Contents {
+    /// Returns the data of binlog files that any reader has found corrupt, unless it has been replaced since.
+    fn marked(&mut self) -> Vec<ObjectName> {
+        let objects = &self.objects;
+        self.markers.retain(|marker| objects.contains_key(marker));
+        let data = self.markers.iter().flat_map(|marker| {
+            let is_older = |name: &ObjectName| {
+                objects
+                    .get(name)
+                    .is_some_and(|data| data.written_us <= objects[marker].written_us)
+            };
+            let names = [ObjectKind::Plain, ObjectKind::Encrypted]
+                .map(|kind| ObjectName::new(&marker.file, kind));
+            names.into_iter().filter(is_older)
+        });
+        data.collect()
+    }
+
+    /// Returns what [`Contents::new`] would, if it were also given the objects that are marked as corrupt.
+    pub fn contents(&mut self, mut unreadable: BTreeSet<ObjectName>) -> Contents {
+        unreadable.extend(self.marked());
         if self.unreadable != unreadable {
             self.unreadable = unreadable;
             self.unsettle();

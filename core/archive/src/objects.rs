@@ -34,7 +34,7 @@ pub enum ObjectKind {
     Piece(u32),
     /// `NAME.checked`: the leader has read the whole backup at this time.
     Checked,
-    /// `NAME.NUMBER.corrupt`: a reader has found that piece corrupt.
+    /// `NAME.NUMBER.corrupt`: a reader has found that piece corrupt, or with 0 the data of that binlog file.
     Corrupt(u32),
     /// `NAME.started`: what was known of a backup at its start.
     Started,
@@ -67,6 +67,11 @@ impl ObjectName {
             file: file.to_owned(),
             kind,
         }
+    }
+
+    /// Names the marker of a closed binlog file whose data is corrupt.
+    pub fn corruption_marker(file: &str) -> ObjectName {
+        ObjectName::new(file, ObjectKind::Corrupt(0))
     }
 
     /// Returns `None` if kingbus never writes an object of this name.

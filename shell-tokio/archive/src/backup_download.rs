@@ -1,6 +1,6 @@
 //! Downloads a backup, and records in the archive what reading it has shown.
 
-use kingbus_archive::{Backup, ObjectKind, Part};
+use kingbus_archive::{Backup, ObjectKind, ObjectName, Part};
 use object_store::PutMode;
 
 use crate::{ArchiveError, Bucket, Download, ObjectFault};
@@ -49,11 +49,10 @@ impl Bucket {
     pub async fn check_backup(&self, backup: &Backup) -> Result<(), ArchiveError> {
         let mut download = BackupDownload::new(self, backup)?;
         while download.next().await?.is_some() {}
-        self.put_marker(backup, ObjectKind::Checked).await
+        self.put_marker(backup.object(ObjectKind::Checked)).await
     }
 
-    async fn put_marker(&self, backup: &Backup, kind: ObjectKind) -> Result<(), ArchiveError> {
-        let name = backup.object(kind);
+    pub(crate) async fn put_marker(&self, name: ObjectName) -> Result<(), ArchiveError> {
         let written = self.put(&name, "\n".into(), PutMode::Overwrite).await;
         written.map_err(|error| self.write_error(&name, ObjectFault::from(&error)))
     }
@@ -79,7 +78,7 @@ async fn mark_corrupt(
     };
     if confirmed
         && let Err(also) = bucket
-            .put_marker(backup, ObjectKind::Corrupt(piece.id))
+            .put_marker(backup.object(ObjectKind::Corrupt(piece.id)))
             .await
     {
         return ArchiveError::Unmarked {
@@ -90,7 +89,7 @@ async fn mark_corrupt(
     error
 }
 
-fn is_corruption(error: &ArchiveError) -> bool {
+pub(crate) fn is_corruption(error: &ArchiveError) -> bool {
     matches!(
         error,
         ArchiveError::Request {

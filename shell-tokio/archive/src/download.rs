@@ -22,6 +22,7 @@ use super::blocks::{self, BLOCK_BYTES_MAX, Table};
 use super::bucket::is_cold;
 use super::{ArchiveError, Bucket};
 use crate::ObjectFault;
+use crate::backup_download::is_corruption;
 use crate::retries::OUTAGE_MAX;
 
 /// Maximum number of concurrent downloads. Each uses about 8 MiB of memory on its way to a client.
@@ -138,8 +139,10 @@ impl Download {
     /// Returns the next block, or `None` at the expected end of the file.
     pub async fn next(&mut self) -> Result<Option<Vec<u8>>, ArchiveError> {
         loop {
-            if let Some(block) = self.current.next().await? {
-                return Ok(Some(block));
+            match self.current.next().await {
+                Ok(Some(block)) => return Ok(Some(block)),
+                Ok(None) => {}
+                Err(error) => return Err(self.current.mark_corrupt(error).await),
             }
             match self.later.pop() {
                 Some(next) => self.current = next,
@@ -247,6 +250,33 @@ impl ObjectReader {
         self.bytes += block.len() as u64;
         ARCHIVE_READ_BYTES.fetch_add(block.len() as u64, Ordering::Relaxed);
         Ok(Some(block))
+    }
+
+    /// Tells later listings about a closed file that a second read also finds corrupt. Returns the error to
+    /// report.
+    async fn mark_corrupt(&mut self, error: ArchiveError) -> ArchiveError {
+        let is_file = matches!(self.name.kind, ObjectKind::Plain | ObjectKind::Encrypted);
+        if !is_file || !is_corruption(&error) {
+            return error;
+        }
+        let (name, (bytes, sha256)) = (ObjectName::clone(&self.name), &self.expected);
+        let mut again = ObjectReader::new(&self.bucket, self.is_encrypted, name, *bytes, sha256);
+        loop {
+            match again.next().await {
+                Ok(Some(_)) => {}
+                Ok(None) => return self.failed(ObjectFault::CorruptInTransit),
+                Err(second) if is_corruption(&second) => break,
+                Err(_) => return error,
+            }
+        }
+        let marker = ObjectName::corruption_marker(&self.name.file);
+        match self.bucket.put_marker(marker).await {
+            Ok(()) => error,
+            Err(also) => ArchiveError::Unmarked {
+                error: Box::new(error),
+                also: Box::new(also),
+            },
+        }
     }
 
     async fn end(&mut self) -> Result<(), ArchiveError> {

@@ -64,6 +64,7 @@ impl ArchiveError {
                     | ObjectFault::CorruptOrEncrypted
             ),
             ArchiveError::Content(_) => true,
+            ArchiveError::Unmarked { error, .. } => error.is_lost(),
             _ => false,
         }
     }

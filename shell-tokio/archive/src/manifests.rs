@@ -141,7 +141,14 @@ impl Manifests {
             }
         }
         let summaries = Vec::from_iter(self.summaries.values().cloned());
-        Ok(policy.choose(summaries, &bucket.failures.corrupt_objects()))
+        let mut corrupt = bucket.failures.corrupt_objects();
+        let names = listed.iter().map(|(name, _)| name);
+        corrupt.extend(
+            names
+                .filter(|name| name.kind == ObjectKind::Corrupt(0))
+                .cloned(),
+        );
+        Ok(policy.choose(summaries, &corrupt))
     }
 
     /// Returns false unless the archive is a directory.

@@ -13,7 +13,9 @@ use std::sync::Arc;
 use anyhow::{Context as _, Result, anyhow, bail};
 use clap::{Args, Subcommand};
 use kingbus_admin_api::endpoints;
-use kingbus_archive::{FileScanner, Inventory, ListedBackup, Manifest, ObjectKind, RetainedStart};
+use kingbus_archive::{
+    FileScanner, Inventory, ListedBackup, Manifest, ObjectKind, ObjectName, RetainedStart,
+};
 use kingbus_archive_storage::{BackupDownload, Bucket, Download, Manifests};
 use kingbus_host::ArchiveId;
 use kingbus_platform::config::{self, user_input};
@@ -312,15 +314,28 @@ pub(crate) async fn verify(
 ) -> Result<(usize, Vec<String>)> {
     let mut manifests = Manifests::default();
     let contents = manifests.update(bucket, usize::MAX).await?;
-    let (files, mut problems) = (contents.all().files(), contents.problems(oldest));
+    let files = contents.all().files();
+    let mut known = contents.problems(oldest);
+    let mut problems = Vec::new();
     let mut progress = Progress::new(files.iter().map(|file| file.bytes).sum(), rate);
     for file in files {
         let file = &latest(&mut manifests, bucket, file).await?;
         match check(bucket, file, &mut progress).await {
             Ok(()) => progress.say(&format!("{} in the archive: OK", file.name))?,
-            Err(error) => problems.push(format!("{error:#}")),
+            Err(error) => {
+                problems.push(format!("{error:#}"));
+                continue;
+            }
+        }
+        // It has been repaired.
+        if contents.is_corrupt(&file.name) {
+            bucket
+                .delete(&ObjectName::corruption_marker(&file.name))
+                .await?;
+            known = manifests.update(bucket, usize::MAX).await?.problems(oldest);
         }
     }
+    problems.splice(..0, known);
     let backups = contents.backups();
     let unreadable = backups.unreadable().iter();
     problems
