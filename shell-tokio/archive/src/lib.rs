@@ -262,7 +262,14 @@ impl Archive {
         status: &Status,
         scn: Scn,
     ) -> Result<Result<GtidSet, ResumeError>, Refusal> {
-        if let Some(known) = resume::behind(status, scn).transpose() {
+        if let Some(mut known) = resume::behind(status, scn).transpose() {
+            let start = RetainedStart::from(status);
+            let has_older = |seen: &Listing| !seen.inventory.before(&start).is_empty();
+            if let Err(ResumeError::Purged(text)) = &mut known
+                && self.seen().is_some_and(|seen| has_older(&seen))
+            {
+                *text += ". Older binlog is in the archive, but a gap follows it: see `kingbus archive list`";
+            }
             return Ok(known);
         }
         let found = self.find(requests, SearchKey::Scn(scn)).await?;

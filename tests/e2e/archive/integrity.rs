@@ -157,3 +157,57 @@ fn corrupt_objects_are_repaired_before_a_purge_and_reported_after_it() {
         "binlog.000003"
     );
 }
+
+#[test]
+fn corruption_that_a_reader_has_found_outlasts_a_restart_until_it_is_repaired() {
+    let scratch = Scratch::new("archive-marker");
+    let directory = scratch.directory("archive");
+    let (mut cluster, source) = stage(&scratch, 1, &in_directory(&directory));
+    (0..3).for_each(|_| fill(&source, 2, 100));
+    wait::until("all files are archived", || {
+        directory.join("binlog.000003.json").exists().then_some(())
+    });
+    cluster.purge("binlog.000004");
+    let node = &mut cluster.nodes[0];
+    let rotten = directory.join("binlog.000002.zst");
+    let written = rotten.metadata().and_then(|meta| meta.modified());
+    let written = written.expect("a time");
+    let flip = || {
+        disk::flip_bit(&rotten, 500);
+        let restored = File::open(&rotten).and_then(|file| file.set_modified(written));
+        restored.expect("the time is restored");
+    };
+    let wait_for = |node: &Node, has_alert: bool, first: &str| {
+        wait::until("the status agrees", || {
+            let is_raised = node
+                .alerts()?
+                .iter()
+                .any(|(name, _)| name == "archive-corrupt");
+            let is_first = super::status(node)["recoverable"]["first_file"] == first;
+            (is_raised == has_alert && is_first).then_some(())
+        })
+    };
+    flip();
+    assert!(!archive(node, &["verify"]).1);
+    node.stop();
+    node.start();
+    wait_for(node, true, "binlog.000003");
+
+    flip();
+    let (output, is_done) = archive(node, &["verify"]);
+    assert!(is_done, "{output}");
+    wait_for(node, false, "binlog.000001");
+
+    for name in ["binlog.000002.zst", "binlog.000002.json"] {
+        fs::remove_file(directory.join(name)).expect("removed");
+    }
+    node.stop();
+    node.start();
+    wait_for(node, false, "binlog.000003");
+    let (output, is_done) = node.command(
+        &["changes", "--after", "earliest", "--until", "scn:2"],
+        None,
+    );
+    assert!(!is_done && output.contains("a gap follows it"), "{output}");
+    node.wait_output(&["top", "--since", "scn:2"], "a gap follows it");
+}

@@ -413,7 +413,7 @@ impl BackupState<'_> {
             BackupState::Corrupt(corruption) => corruption.to_string(),
             BackupState::Gap(missing) => {
                 format!(
-                    "the binlog of {:.200} is missing or has a gap",
+                    "some or all of the binlog of {:.200} is missing",
                     missing.to_string()
                 )
             }

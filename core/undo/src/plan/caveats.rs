@@ -120,7 +120,8 @@ fn heading(obstacle: Obstacle) -> &'static str {
         Obstacle::ChangedTables => "Table definitions changed after these transactions",
         Obstacle::Repeats => {
             "The table has no key, so changes that a later transaction has already reversed would be \
-             reversed twice"
+             reversed twice. Resume an interrupted undo in its own directory, or leave the table out with \
+             --tables '!DATABASE.TABLE'"
         }
         Obstacle::Reruns => {
             "A script cannot always tell that it has run before, and would reverse these changes again. Use \

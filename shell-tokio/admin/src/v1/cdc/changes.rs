@@ -141,6 +141,15 @@ async fn begin(
             None => Until::Latest(node.current_status().await?.scn),
         };
     }
+    if let (Position::Earliest, Some(first), Until::Scn(last)) = (&after, scn, until)
+        && (1..=first.number()).contains(&last.number())
+    {
+        let text = format!(
+            "until: the binlog up to there is purged, or a gap follows it. The available changes start after \
+             SCN {first}"
+        );
+        return Err((StatusCode::GONE, Refusal::new(ErrorCode::Purged, text)).into());
+    }
     let start = resumption.start(until, &mut wanted)?;
     if start.starts_snapshot {
         streams
