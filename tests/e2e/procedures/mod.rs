@@ -3,6 +3,7 @@
 
 mod credentials;
 mod members;
+mod month;
 mod settings;
 mod source;
 

@@ -88,7 +88,7 @@ impl Process {
         self.signal(Signal::HUP);
     }
 
-    fn signal(&self, signal: Signal) {
+    pub(crate) fn signal(&self, signal: Signal) {
         let id = i32::try_from(self.child.id()).expect("a process number");
         let pid = Pid::from_raw(id).expect("a process number");
         let name = &self.name;

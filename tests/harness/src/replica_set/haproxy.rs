@@ -1,10 +1,12 @@
 //! Runs HAProxy with the configuration that users get.
 
 use std::fs;
+use std::path::PathBuf;
 use std::process::Command;
 
 use mysql::Conn;
 use mysql::prelude::Queryable;
+use rustix::process::Signal;
 
 use super::{ReplicaSet, connect_as_app};
 use crate::kingbus::Node;
@@ -20,7 +22,8 @@ const CONFIGURATION: &str = include_str!("../../../../deploy/haproxy/haproxy.cfg
 pub struct HaProxy {
     port: u16,
     reader_port: u16,
-    _process: Process,
+    file: PathBuf,
+    process: Process,
 }
 
 impl HaProxy {
@@ -112,13 +115,26 @@ impl HaProxy {
         fs::write(&file, text).expect("a configuration file");
         crate::tools::require("haproxy");
         let mut command = Command::new(crate::binaries::system("haproxy"));
-        command.args(["-db", "-f"]).arg(file);
-        let _process = Process::start("haproxy", command, &directory.join("log"));
+        // Under systemd it has a master process too, which passes on the sockets at a reload.
+        command.args(["-W", "-db", "-f"]).arg(&file);
+        let process = Process::start("haproxy", command, &directory.join("log"));
         HaProxy {
             port,
             reader_port: port,
-            _process,
+            file,
+            process,
         }
+    }
+
+    /// Changes its configuration, and waits until the former worker has ended.
+    pub fn reload(&self, edit: impl FnOnce(&str) -> String) {
+        let text = fs::read_to_string(&self.file).expect("a configuration file");
+        fs::write(&self.file, edit(&text)).expect("a configuration file");
+        self.process.signal(Signal::USR2);
+        wait::until("the former worker ends", || {
+            let log = fs::read_to_string(self.file.with_file_name("log")).ok()?;
+            log.contains("Former worker").then_some(())
+        });
     }
 
     /// Returns the port for clients.
