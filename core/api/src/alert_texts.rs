@@ -205,8 +205,7 @@ impl Kind {
             Kind::PasswordExpiring => (
                 "password-expiring",
                 Warning,
-                "Once it has expired, the next reconnection to the source blocks semi-sync commits, and no \
-                 candidate can be promoted.",
+                "Once it has expired, the next reconnection to the source blocks semi-sync commits.",
                 "Change the password on the source, and run `kingbus source set --password-file FILE`. Or \
                  exempt the account with `ALTER USER ... PASSWORD EXPIRE NEVER`.",
             ),
