@@ -83,11 +83,11 @@ impl Topology<'_> {
                     .objection_to_acknowledging(seen?)
                     .filter(|_| defers_to_standby))
             }
+            Role::Source if self.view.is_source(server) => self.objection_to_same_source(server),
             Role::Source if self.view.is_in_maintenance(server) => Some(Objection::Maintenance),
             Role::Source if let Some(text) = self.early_promotion(server) => {
                 Some(Objection::PromotedEarly(text))
             }
-            Role::Source if self.view.is_source(server) => self.objection_to_same_source(server),
             Role::Source => match seen {
                 Some(seen) => self.objection_to_new_source(server, seen),
                 None => self.objection_to_unobserved_source(server),

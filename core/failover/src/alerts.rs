@@ -71,13 +71,6 @@ impl Reconciler {
                 );
             }
         }
-        if let Some(text) = topology.early_promotion(&source) {
-            all.push((
-                Kind::PromotedTooEarly,
-                source.to_string(),
-                format!("{source} {text}"),
-            ));
-        }
         let risk = readiness::unsafe_promotion(topology);
         all.extend(risk.map(|text| (Kind::SourceMisconfigured, source.to_string(), text)));
         // The list of replicas is a few seconds old, and may still have the one that was promoted.

@@ -49,14 +49,10 @@ impl<'a> Topology<'a> {
     /// Returns the stored transactions that a server was missing when it started to take writes.
     pub(crate) fn promoted_without(&self, server: &Server) -> Option<GtidSet> {
         let recorded = self.view.safeguards().promoted_without.get(server);
-        // Ingest keeps the record of the source's address.
-        let Some(seen) = self
-            .current(server)
-            .filter(|_| !self.view.is_source(server))
-        else {
+        let Some(seen) = self.current(server) else {
             return recorded.cloned();
         };
-        if self.own_writes(seen).is_empty() {
+        if self.view.is_source(server) || self.own_writes(seen).is_empty() {
             return None;
         }
         let missing = || {
@@ -117,9 +113,7 @@ impl<'a> Topology<'a> {
         } else if view.is_changing_source() || view.is_refused {
             "The source is being replaced, or has lost its own transactions. See `kingbus status`."
                 .to_owned()
-        } else if view.is_in_maintenance(server)
-            || view.differing_tables(server).is_some() && !view.is_source(server)
-        {
+        } else if view.is_in_maintenance(server) || view.differing_tables(server).is_some() {
             format!("{server} is in maintenance, or its rows may differ. See `kingbus candidates`.")
         } else {
             return None;

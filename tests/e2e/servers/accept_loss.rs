@@ -10,7 +10,7 @@ use kingbus_harness::kingbus::Cluster;
 use kingbus_harness::mysqld::{REPL, Server, Version};
 use kingbus_harness::operator::Operator;
 use kingbus_harness::proxy::{Mode, Proxy};
-use kingbus_harness::replica_set::{Layout, ReplicaSet};
+use kingbus_harness::replica_set::ReplicaSet;
 use kingbus_harness::scratch::Scratch;
 use kingbus_harness::wait;
 
@@ -304,48 +304,4 @@ fn slow_loss_is_refused_if_it_is_avoidable_or_changes_the_schema() {
             .map(|file| file.path())
             .all(|path| path.extension().is_none_or(|end| end != "binlog"))
     );
-}
-
-#[test]
-fn slow_empty_transactions_at_the_sources_address_wait_for_a_decision() {
-    for is_harmless in [false, true] {
-        let layout = Layout {
-            semi_sync: false,
-            managed: false,
-            ..Layout::PAIR
-        };
-        let mut set = ReplicaSet::start("accept-loss-endpoint", layout);
-        let mut operator = Operator::of(
-            &set.scratch,
-            &set.cluster.nodes[0],
-            set.servers[0].version(),
-        );
-        operator.export("KINGBUS_SOURCE_PASSWORD", REPL);
-        set.servers[1].run_translated(&["STOP REPLICA"]);
-        let insert = "INSERT INTO shop.writes VALUES (1, 0, 0)";
-        set.servers[0].run(&[insert]);
-        let executed = set.servers[0].executed();
-        kill_source(&mut set);
-        let promoted = &set.servers[1];
-        promote(promoted);
-        promoted.run(&[insert]);
-        let subtract = format!("SELECT GTID_SUBTRACT('{executed}', @@GLOBAL.gtid_executed)");
-        let missing: String = promoted.row(&subtract).expect("a set");
-        let set_source = format!("source set --host {} --user {REPL}", set.address(1));
-        operator.run(&format!("{set_source} --force"));
-        set.wait_alert("promoted-too-early", &missing);
-
-        promoted.run(&[&format!("SET gtid_next = '{missing}'"), "BEGIN", "COMMIT"]);
-        set.cluster.nodes[0].wait_output(&["source", "show"], "may have empty transactions");
-        operator.run(&set_source).expect(1, "was promoted without");
-        if is_harmless {
-            operator.run(&format!("{set_source} --force")).expect(0, "");
-        } else {
-            operator
-                .run(&format!("source accept-loss {} --yes", set.address(1)))
-                .expect(0, &missing);
-        }
-        set.cluster.wait_executed(&promoted.executed());
-        set.wait_cleared(&["promoted-too-early", "source-differs"]);
-    }
 }

@@ -256,7 +256,6 @@ impl IngestHandler<'_> {
         }
         self.ingest.answered_at = Some(self.node.now);
         self.ingest.is_source_incomplete = false;
-        self.forget_early_promotion();
         let source = self.node.applied.catalog.source.as_ref();
         if let Some(source) = source.filter(|source| source.defers_to_standby()) {
             return self.decide_semi_sync(source.clone(), &facts);
@@ -397,7 +396,6 @@ impl IngestHandler<'_> {
                 self.ingest.refusal = None;
                 self.ingest.answered_at = None;
                 self.ingest.is_source_incomplete = false;
-                self.ingest.missing_since = None;
                 self.ingest.retry_ms = RETRY_MS_MIN;
                 self.disconnect(State::None);
             }

@@ -4,7 +4,6 @@
 
 mod commits;
 mod connection;
-mod early_promotion;
 mod endpoint;
 mod lease;
 mod lockout;
@@ -79,8 +78,6 @@ pub(crate) struct Ingest {
     /// Why the source is refused, until the refusal has been written to the log.
     refusal: Option<Refusal>,
     is_source_incomplete: bool,
-    /// Since when a writable server there has been missing exactly these.
-    missing_since: Option<(Tick, GtidSet)>,
     /// The transactions of its own that the source has, and when it was queried.
     source_gtids: Option<(GtidSet, Tick)>,
     /// Whether the connection uses semi-sync.

@@ -16,7 +16,7 @@ use kingbus_log::state::meta::Change;
 use kingbus_source::{Failure, HistoryMismatch, lost_text, purged_text};
 
 use super::endpoint::Dump;
-use super::{Ingest, IngestHandler, State, early_promotion};
+use super::{Ingest, IngestHandler, State};
 use crate::config::PURGED_GTIDS_GRACE_MS;
 use crate::state::NodeState;
 
@@ -108,8 +108,7 @@ impl IngestHandler<'_> {
         match (self.source_start(), &self.node.applied.file) {
             (_, Some(_)) => {
                 check_has_emptied(&self.node.applied, facts)?;
-                check_has_all(&self.node.applied.executed, facts)?;
-                early_promotion::check(&self.node.applied, facts)
+                check_has_all(&self.node.applied.executed, facts)
             }
             (Start::After(set), None)
                 if facts.flavor().is_mariadb() && !facts.executed.contains_set(&set) =>
@@ -137,7 +136,6 @@ impl IngestHandler<'_> {
         let text = self.node.with_source_address(&failure.text);
         self.source_failed(Failure { text, ..failure });
         self.ingest.is_source_incomplete = is_incomplete;
-        self.note_early_promotion(facts);
         // Another server's answer is no sign of life of the source.
         if is_replaced {
             self.ingest.answered_at = answered_at;
