@@ -86,7 +86,7 @@ fn a_panic_says_which_node_it_was() {
 
 #[test]
 fn a_failover_in_a_moving_stream_shrinks_to_a_scenario() {
-    plant(Some(Bug::SemiSyncNotCarriedOver));
+    plant(Some(Bug::LeftSourceFollowed));
     let shrunk = shrink(&schedule("streams/switchover-during-a-move"), None).expect("it fails");
     let read = Schedule::parse(&shrunk.schedule.to_string()).unwrap();
     let failure = run(&read, None, Print::Nothing).failure;
