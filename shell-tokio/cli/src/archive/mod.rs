@@ -13,6 +13,7 @@ use std::sync::Arc;
 use anyhow::{Context as _, Result, anyhow, bail};
 use clap::{Args, Subcommand};
 use kingbus_admin_api::endpoints;
+use kingbus_api::status::Status;
 use kingbus_archive::{
     FileScanner, Inventory, ListedBackup, Manifest, ObjectKind, ObjectName, RetainedStart,
 };
@@ -26,7 +27,8 @@ use self::output_file::{NewFile, sha256};
 use self::settings::ArchivedArgs;
 use self::streams::bucket_of;
 use crate::client::local_node;
-use crate::client::node_args::{NodeArgs, StreamArg};
+use crate::client::node_args::{ClusterArgs, NodeArgs, StreamArg};
+use crate::status::fetch_status;
 use crate::status::text::table;
 use crate::terminal::output::{is_json, json_only, message, pretty, say, verified};
 use crate::terminal::progress::Progress;
@@ -126,6 +128,16 @@ impl LocationArgs {
             None => self.configured()?,
         };
         open(given, self.key_file.as_deref())
+    }
+
+    /// Returns the status of the node whose configuration names the archive, if that node answers.
+    pub(crate) fn local_status(&self) -> Option<Status> {
+        let node = self
+            .url
+            .is_none()
+            .then(|| ClusterArgs::of_config(&self.config_file()))?;
+        let client = node.client().ok()?.in_stream(self.stream.stream.clone());
+        Some(fetch_status(&client).ok()?.status)
     }
 
     fn config_file(&self) -> PathBuf {

@@ -1,4 +1,4 @@
-//! Implements `kingbus backups`. `list`, `fetch` and `remove` use only the archive, so they work when all
+//! Implements `kingbus backups`. `list`, `fetch` and `remove` need only the archive, so they work when all
 //! nodes are down.
 
 mod clone;
@@ -13,7 +13,7 @@ use anyhow::{Result, ensure};
 use clap::Subcommand;
 use kingbus_admin_api::backups::BackupStatus;
 use kingbus_admin_api::binlog::ArchiveStatus;
-use kingbus_archive::{ChoiceError, Contents, ObjectKind, Recovery, SummaryPolicy};
+use kingbus_archive::{ChoiceError, Contents, LogState, ObjectKind, Recovery, SummaryPolicy};
 use kingbus_archive_storage::{Bucket, Manifests};
 use kingbus_platform::config::units;
 use kingbus_platform::os::{self, timestamp};
@@ -67,7 +67,7 @@ pub(crate) enum BackupCommand {
 impl BackupCommand {
     pub(crate) fn run(self) -> Result<()> {
         match self {
-            BackupCommand::List(location) => list(&block_on(location.open())?),
+            BackupCommand::List(location) => list(&location),
             BackupCommand::Create(create) => create.run(),
             BackupCommand::Fetch {
                 name,
@@ -99,10 +99,14 @@ fn list_all(bucket: &Bucket) -> Result<Contents> {
     })
 }
 
-fn list(bucket: &Bucket) -> Result<()> {
-    let contents = list_all(bucket)?;
+fn list(location: &LocationArgs) -> Result<()> {
+    let contents = list_all(&block_on(location.open())?)?;
+    // The archive shows an abandonment only once it has the markers.
+    let node = location
+        .local_status()
+        .filter(|node| !node.abandonments.is_empty());
     let mut status = ArchiveStatus::default();
-    status.add_backups(&contents, None);
+    status.add_backups(&contents, node.as_ref().map(LogState::from).as_ref());
     for listed in contents.backups().unfinished() {
         note(&format!(
             "{} is still running, or was interrupted.",
