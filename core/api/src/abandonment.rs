@@ -1,7 +1,7 @@
 //! Decides who may read past abandoned transactions: stored ones that a promoted server was missing, and
 //! that an operator has given up. Their bytes stay in the log.
 
-use kingbus_binlog::gtid::GtidSet;
+use kingbus_binlog::gtid::{GtidSet, Uuid};
 use serde::{Deserialize, Serialize};
 
 use crate::dump::{DumpRequest, OnAbandoned};
@@ -17,8 +17,11 @@ pub struct Abandonment {
     pub gtids: GtidSet,
     /// The number of GTIDs that the cluster had at that time.
     pub executed_count: u64,
-    /// The last binlog file from the former source.
+    /// The binlog file that was current at that time.
     pub last_file: String,
+    /// The server with empty transactions for them, if kingbus was already replicating from it.
+    #[cfg_attr(feature = "schema", schemars(with = "Option<String>"))]
+    pub source_uuid: Option<Uuid>,
 }
 
 /// The abandoned transactions of a stream.
@@ -127,6 +130,7 @@ mod tests {
             gtids: set("4-5"),
             executed_count: 5,
             last_file: "b.2".to_owned(),
+            source_uuid: None,
         }]
     }
 

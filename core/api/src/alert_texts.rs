@@ -212,8 +212,8 @@ impl Kind {
             Kind::PromotedTooEarly => (
                 "promoted-too-early",
                 Critical,
-                "kingbus does not follow that server, so its writes are not stored. Consumers and \
-                 replicas of kingbus can have rows that it does not.",
+                "Consumers and replicas of kingbus can have rows that this server does not. Unless it is \
+                 the source, its writes are not stored.",
                 "Do not erase the server. `kingbus source accept-loss HOST:PORT --dry-run` shows the \
                  tables of the missing transactions. Without --dry-run, it saves them to a file and \
                  continues without them. To apply them instead, see the guide for Orchestrator.",

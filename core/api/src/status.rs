@@ -48,7 +48,7 @@ pub struct Status {
     /// Stored transactions that the source does not have. Absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub abandonments: Vec<Abandonment>,
-    /// The stored transactions that a candidate was missing when another tool promoted it, by `HOST:PORT`.
+    /// The stored transactions that a server was missing when another tool promoted it, by `HOST:PORT`.
     /// Absent if there are none.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub promoted_without: BTreeMap<String, GtidSet>,

@@ -64,6 +64,8 @@ pub(crate) enum Objection {
     Unprotected(String),
     #[error("{0} Consumers and replicas of kingbus can have rows that it does not.")]
     PromotedEarly(String),
+    #[error("{0}")]
+    HasAbandoned(String),
 }
 
 impl Topology<'_> {
@@ -83,10 +85,13 @@ impl Topology<'_> {
                     .objection_to_acknowledging(seen?)
                     .filter(|_| defers_to_standby))
             }
-            Role::Source if self.view.is_source(server) => self.objection_to_same_source(server),
-            Role::Source if self.view.is_in_maintenance(server) => Some(Objection::Maintenance),
             Role::Source if let Some(text) = self.early_promotion(server) => {
                 Some(Objection::PromotedEarly(text))
+            }
+            Role::Source if self.view.is_source(server) => self.objection_to_same_source(server),
+            Role::Source if self.view.is_in_maintenance(server) => Some(Objection::Maintenance),
+            Role::Source if let Some(text) = seen.and_then(|seen| self.abandoned_rows(seen)) => {
+                Some(Objection::HasAbandoned(text))
             }
             Role::Source => match seen {
                 Some(seen) => self.objection_to_new_source(server, seen),

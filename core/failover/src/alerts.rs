@@ -71,6 +71,8 @@ impl Reconciler {
                 );
             }
         }
+        let emptied = (topology.early_promotion(&source)).map(|text| format!("{source} {text}"));
+        all.extend(emptied.map(|text| (Kind::PromotedTooEarly, source.to_string(), text)));
         let risk = readiness::unsafe_promotion(topology);
         all.extend(risk.map(|text| (Kind::SourceMisconfigured, source.to_string(), text)));
         // The list of replicas is a few seconds old, and may still have the one that was promoted.

@@ -49,10 +49,14 @@ impl<'a> Topology<'a> {
     /// Returns the stored transactions that a server was missing when it started to take writes.
     pub(crate) fn promoted_without(&self, server: &Server) -> Option<GtidSet> {
         let recorded = self.view.safeguards().promoted_without.get(server);
-        let Some(seen) = self.current(server) else {
+        // Ingest makes the record of the source.
+        let Some(seen) = self
+            .current(server)
+            .filter(|_| !self.view.is_source(server))
+        else {
             return recorded.cloned();
         };
-        if self.view.is_source(server) || self.own_writes(seen).is_empty() {
+        if self.own_writes(seen).is_empty() {
             return None;
         }
         let missing = || {
@@ -69,6 +73,14 @@ impl<'a> Topology<'a> {
     /// Describes such a server. The text follows its address.
     pub(crate) fn early_promotion(&self, server: &Server) -> Option<String> {
         let missed = self.promoted_without(server)?;
+        if self.view.is_source(server) {
+            return Some(format!(
+                "was promoted with an empty transaction in place of {}, and perhaps of earlier ones. If \
+                 they changed none of your rows, confirm that with `kingbus source set --host {server} \
+                 --force`.",
+                gtids(&missed)
+            ));
+        }
         let mut text = format!(
             "was promoted without {}, which kingbus has stored, and has taken writes since.",
             gtids(&missed)
@@ -102,18 +114,21 @@ impl<'a> Topology<'a> {
 
     fn objection_to_loss(&self, server: &Server, lost: &GtidSet) -> Option<String> {
         let view = self.view;
+        let is_followed = view.is_source(server) && self.promoted_without(server).is_some();
         let text = if view.definition(server).is_none() || server.is_service() {
             format!("{server} is not a candidate. Run `kingbus candidates add` first.")
         } else if lost.flavor() != Some(Flavor::MySql) || !view.applied.executed.contains_set(lost)
         {
             "Only stored transactions of MySQL can be abandoned.".to_owned()
-        } else if view.stream != Stream::Down && !view.is_source_read_only {
+        } else if view.stream != Stream::Down && !view.is_source_read_only && !is_followed {
             "kingbus replicates from a writable source. Stop that one, or make it read-only."
                 .to_owned()
         } else if view.is_changing_source() || view.is_refused {
             "The source is being replaced, or has lost its own transactions. See `kingbus status`."
                 .to_owned()
-        } else if view.is_in_maintenance(server) || view.differing_tables(server).is_some() {
+        } else if view.is_in_maintenance(server)
+            || view.differing_tables(server).is_some() && !is_followed
+        {
             format!("{server} is in maintenance, or its rows may differ. See `kingbus candidates`.")
         } else {
             return None;

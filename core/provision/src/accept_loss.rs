@@ -3,7 +3,9 @@
 //! The server needs their GTIDs, so that its replicas can connect, and so that a former source that is
 //! rebuilt from it never uses them again.
 
-use kingbus_binlog::gtid::GtidSet;
+use std::collections::BTreeMap;
+
+use kingbus_binlog::gtid::{Gtid, GtidSet};
 use kingbus_log::state::failover_state::Server;
 use kingbus_mysql::{Observation, Privilege, SessionError, on};
 
@@ -24,7 +26,9 @@ pub struct Loss {
     /// The stored transactions whose GTIDs it does not have.
     missing: GtidSet,
     /// Those that it has got since its promotion, perhaps as empty transactions.
-    pub doubtful: Option<Salvage>,
+    doubtful: GtidSet,
+    /// The stored ones of the same origins that it has in its binlog. The last of them may be empty too.
+    earlier: GtidSet,
     /// What an earlier run has abandoned.
     abandoned: GtidSet,
 }
@@ -49,19 +53,68 @@ impl Loss {
         }
         let mut doubtful = promoted_without.intersection(&seen.executed);
         doubtful.union(&seen.executed.applied_of(&cluster.abandoned));
+        if seen.purged.intersects(&doubtful) {
+            return Err(unreadable(server, &doubtful));
+        }
+        let missing = cluster.stored.minus(&seen.executed);
+        let mut earlier = GtidSet::new();
+        for tsid in (missing.minus(&cluster.abandoned).tsids()).chain(promoted_without.tsids()) {
+            earlier.union(&cluster.stored.of_uuid(tsid.uuid));
+        }
+        for known in [&missing, &doubtful, &seen.purged, &cluster.abandoned] {
+            earlier.subtract(known);
+        }
         Ok(Loss {
             server: server.clone(),
-            missing: cluster.stored.minus(&seen.executed),
-            doubtful: read_back(world, server, &seen, doubtful)?,
+            missing,
+            doubtful,
+            earlier,
             executed: seen.executed,
             abandoned: cluster.abandoned,
         })
     }
 
-    /// Returns the transactions that have yet to be abandoned, given those of `doubtful` that are empty.
+    /// Returns the empty transactions that the server has in place of the last stored ones. `read` returns
+    /// the empty ones among those that it reads.
+    pub fn find_empty<W: World, E: From<Error>>(
+        &self,
+        world: &mut W,
+        mut read: impl FnMut(&W, &Salvage) -> Result<GtidSet, E>,
+    ) -> Result<GtidSet, E> {
+        let mut read = |wanted: GtidSet| {
+            let salvage = read_back(world, &self.server, wanted)?;
+            read(world, &salvage)
+        };
+        let mut empty = GtidSet::new();
+        if !self.doubtful.is_empty() {
+            empty = read(self.doubtful.clone())?;
+        }
+        let last_ranges = self
+            .earlier
+            .ranges()
+            .map(|(tsid, first, last)| (tsid, (first, last)));
+        for (tsid, (first, mut last)) in BTreeMap::from_iter(last_ranges) {
+            let mut count = 1;
+            while first <= last && empty.count() <= TRANSACTIONS_MAX {
+                let mut window = GtidSet::new();
+                let from = last.saturating_sub(count - 1).max(first);
+                window.add_range(tsid, from, last);
+                let applied = window.minus(&read(window.clone())?);
+                if let Some((_, _, last_applied)) = applied.ranges().last() {
+                    let later = (last_applied + 1..=last).map(|gno| Gtid { tsid, gno });
+                    empty.extend(later);
+                    break;
+                }
+                empty.union(&window);
+                (last, count) = (from - 1, count * 16);
+            }
+        }
+        Ok(empty)
+    }
+
+    /// Returns the transactions that have yet to be abandoned, given the empty ones.
     pub fn to_abandon(&self, empty: &GtidSet) -> Result<GtidSet, Error> {
-        let doubtful = self.doubtful.as_ref().map(|salvage| &salvage.expected);
-        let applied = doubtful.map(|all| all.minus(empty)).unwrap_or_default();
+        let applied = self.doubtful.minus(empty);
         let mut lost = self.missing.clone();
         lost.union(empty);
         let problem = if applied.intersects(&self.abandoned) {
@@ -106,6 +159,13 @@ fn objection(cluster: &Cluster, seen: &Observation) -> Option<&'static str> {
     } else if !seen.is_writable() || channels.any(|one| one.is_running() && cluster.owns(seen, one))
     {
         "it is read-only, or is still a replica. Name the server that was promoted"
+    } else if !(seen
+        .executed
+        .applied_of(&cluster.abandoned)
+        .of_uuid(seen.uuid))
+    .is_empty()
+    {
+        "it is a former source, and has the abandoned rows. Run `kingbus replicas rebuild`"
     } else if !missing.of_uuid(seen.uuid).is_empty() {
         "it is missing its own transactions, and will use their GTIDs again. Add a new stream for it"
     } else if !missing.is_empty() && !has_written {
@@ -116,30 +176,25 @@ fn objection(cluster: &Cluster, seen: &Observation) -> Option<&'static str> {
 }
 
 /// Plans reading these transactions from the server's binlog.
-fn read_back(
-    world: &mut dyn World,
-    server: &Server,
-    seen: &Observation,
-    expected: GtidSet,
-) -> Result<Option<Salvage>, Error> {
-    if expected.is_empty() {
-        return Ok(None);
-    }
+fn read_back(world: &mut dyn World, server: &Server, expected: GtidSet) -> Result<Salvage, Error> {
     let wanted = Wanted::These(expected.clone());
-    match wanted.locate(world, server)? {
-        Some((first_file, _)) if !seen.purged.intersects(&expected) => Ok(Some(Salvage {
-            server: server.clone(),
-            first_file,
-            wanted,
-            expected,
-            is_mariadb: false,
-        })),
-        Some(_) | None => Err(Problem::NoLossToAccept(format!(
-            "its binlog does not show whether it has the rows of {}. Add a new stream for it",
-            gtids(&expected)
-        ))
-        .of(server)),
-    }
+    let located = wanted.locate(world, server)?;
+    let (first_file, _) = located.ok_or_else(|| unreadable(server, &expected))?;
+    Ok(Salvage {
+        server: server.clone(),
+        first_file,
+        wanted,
+        expected,
+        is_mariadb: false,
+    })
+}
+
+fn unreadable(server: &Server, wanted: &GtidSet) -> Error {
+    let text = format!(
+        "its binlog does not show whether it has the rows of {}. Add a new stream for it",
+        gtids(wanted)
+    );
+    Problem::NoLossToAccept(text).of(server)
 }
 
 /// Lets a stopped replica pass the abandoned transactions.

@@ -160,6 +160,10 @@ impl SalvageReader<'_> {
                     ))));
                 }
             }
+            let has_all = self.current.is_empty() && self.saved.contains_set(&salvage.expected);
+            if has_all && matches!(salvage.wanted, Wanted::These(_)) {
+                return Ok(Some(self.saved.count()));
+            }
         }
         Ok(None)
     }

@@ -110,6 +110,7 @@ fn accept_loss(world: &mut ModelWorld, lost: &GtidSet, attempt: u32) -> Result<(
                 gtids: gtids.clone(),
                 executed_count: fleet.stored().count(),
                 last_file: String::new(),
+                source_uuid: None,
             });
             fleet.is_source_in_doubt = false;
             Ok(())

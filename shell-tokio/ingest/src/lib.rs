@@ -32,12 +32,13 @@ use kingbus_store::node::inbox::{Inbox, NodeGone};
 use tokio::io::AsyncReadExt;
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
+use tracing::warn;
 
 use self::connection::Connection;
 pub use self::failover::visit::inspect;
 use self::failover::{ConfigHandle, Tasks};
-use self::queries::fetch_facts;
 pub use self::queries::test_connection;
+use self::queries::{fetch_facts, is_empty_transaction};
 use self::spares::Spares;
 use self::stream::SourceStream;
 
@@ -71,6 +72,8 @@ pub struct Connector {
     running: Option<Running>,
     /// A second connection that queries the source's state.
     looking: Option<AbortOnDropHandle<()>>,
+    /// One that reads a transaction.
+    checking: Option<AbortOnDropHandle<()>>,
     /// The previous connection, which another node may be taking over.
     leaving: Option<AbortOnDropHandle<()>>,
     spares: Spares,
@@ -92,6 +95,7 @@ impl Connector {
             inbox,
             running: None,
             looking: None,
+            checking: None,
             leaving: None,
             spares: Spares::default(),
             tasks: Tasks::default(),
@@ -156,6 +160,26 @@ impl Connector {
                     let _ = inbox.source(input).await;
                 })));
             }
+            SourceEffect::CheckEmpty {
+                epoch,
+                definition,
+                gtid,
+                executed,
+            } => {
+                let (identity, inbox) = (self.identity.clone(), self.inbox.clone());
+                self.checking = Some(child(self.node.tasks.track(async move {
+                    match is_empty_transaction(&identity, &definition, gtid, &executed).await {
+                        Ok(is_empty) => {
+                            let _ = inbox
+                                .source(SourceInput::CheckedEmpty { epoch, is_empty })
+                                .await;
+                        }
+                        Err(error) => {
+                            warn!("cannot read {gtid} from the new source, retrying: {error}")
+                        }
+                    }
+                })));
+            }
             SourceEffect::Spare { id, order } => {
                 self.spares
                     .carry_out(id, order, &self.identity, &self.inbox, &self.node.tasks);
@@ -169,7 +193,7 @@ impl Connector {
             SourceEffect::Disconnect { epoch } => {
                 let running = self.running.take_if(|running| running.epoch == epoch);
                 self.leaving = running.map(|running| running.task);
-                self.looking = None;
+                (self.looking, self.checking) = (None, None);
             }
         }
     }

@@ -1,14 +1,19 @@
 //! Runs short-lived connections that query a server's state, and deliver no binlog to the node.
 
+use std::time::Duration;
+
 use kingbus_api::facts::SourceFacts;
 use kingbus_base::types::Epoch;
 use kingbus_binlog::Flavor;
-use kingbus_binlog::gtid::{GtidSet, Uuid};
+use kingbus_binlog::gtid::{Gtid, GtidSet, Uuid};
 use kingbus_log::state::catalog::{SemiSync, SourceDefinition};
 use kingbus_platform::os;
 use kingbus_platform::secret::Keys;
 use kingbus_platform::tls::Stream;
-use kingbus_source::{Failure, HeaderReader, Input, Output, Retry, Session};
+use kingbus_source::{
+    EmptyTransactionReader, FIRST_EVENT_MS_MAX, Failure, HeaderReader, Input, Output, Retry,
+    Session,
+};
 use kingbus_sql_client::error::SqlFault;
 use kingbus_sql_client::{Options, SqlClient};
 use tokio::time::timeout;
@@ -86,6 +91,29 @@ pub(crate) async fn fetch_header(
         .await
         .unwrap_or_else(|_| Err(Failure::from("timed out")));
     fetched.map_err(|error| CloseReason::Lost(HeaderReader::failure(file, &error)))
+}
+
+/// Returns whether this GTID was committed on the source as an empty transaction.
+pub(crate) async fn is_empty_transaction(
+    identity: &Identity,
+    source: &SourceDefinition,
+    gtid: Gtid,
+    executed: &GtidSet,
+) -> Result<bool, Failure> {
+    let options = Options {
+        timeout: Duration::from_millis(FIRST_EVENT_MS_MAX),
+        ..Options::default()
+    };
+    let mut client = SqlClient::connect(source, &identity.keys, &identity.logins, options).await?;
+    let (mut reader, command) = EmptyTransactionReader::new(gtid, executed);
+    client.rows(EmptyTransactionReader::SETUP).await?;
+    client.send(&command).await?;
+    loop {
+        client.receive().await?;
+        if let Some(is_empty) = reader.receive(&mut client.input)? {
+            return Ok(is_empty);
+        }
+    }
 }
 
 /// The action to take after fetching the server's state.

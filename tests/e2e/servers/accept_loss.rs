@@ -10,7 +10,7 @@ use kingbus_harness::kingbus::Cluster;
 use kingbus_harness::mysqld::{REPL, Server, Version};
 use kingbus_harness::operator::Operator;
 use kingbus_harness::proxy::{Mode, Proxy};
-use kingbus_harness::replica_set::ReplicaSet;
+use kingbus_harness::replica_set::{Layout, ReplicaSet};
 use kingbus_harness::scratch::Scratch;
 use kingbus_harness::wait;
 
@@ -186,8 +186,8 @@ fn slow_restore_passes_abandoned_transactions_also_from_the_archive_alone() {
     operator
         .run(&format!("source accept-loss {} --yes", set.address(1)))
         .expect(0, "Replicating from");
-    set.wait_alert("recovery-gap", &with_rows);
     operator.run("backups list").expect(0, "abandoned");
+    set.wait_alert("recovery-gap", &with_rows);
 
     let source = &set.servers[1];
     source.run(&["FLUSH LOCAL BINARY LOGS"]);
@@ -220,7 +220,7 @@ fn slow_restore_passes_abandoned_transactions_also_from_the_archive_alone() {
 }
 
 fn empty_transactions_and_a_former_source(version: Version, flags: &[&str]) {
-    let (mut set, operator, proxy) = beside_a_tool("accept-loss-by-hand", version);
+    let (mut set, mut operator, proxy) = beside_a_tool("accept-loss-by-hand", version);
     let missing = write_unreplicated(&set, &proxy);
     fail_over(&mut set);
     set.wait_alert("promoted-too-early", &missing);
@@ -241,6 +241,15 @@ fn empty_transactions_and_a_former_source(version: Version, flags: &[&str]) {
     // As a replica of the new source, it gets the markers although it has the rows.
     set.servers[0].resume();
     let [old, source] = [0, 1].map(|at| &set.servers[at]);
+    set.wait_alert("multiple-writable-servers", &set.address(0));
+    let set_source = format!("source set --host {} --user {REPL}", set.address(0));
+    operator.export("KINGBUS_SOURCE_PASSWORD", REPL);
+    operator
+        .run(&set_source)
+        .expect(1, "has applied the abandoned");
+    operator
+        .run(&format!("source accept-loss {}", set.address(0)))
+        .expect(1, "has the abandoned rows");
     old.run(&["SET GLOBAL super_read_only = ON"]);
     force(
         old,
@@ -249,7 +258,6 @@ fn empty_transactions_and_a_former_source(version: Version, flags: &[&str]) {
     follow(old, &[source.port()]);
     wait_same_executed(source, old);
     assert_eq!(ids(old), [1, 2, 3]);
-    set.add_candidate(0);
     set.wait_check(0, "blockers", "rows_differ");
     operator
         .run(&format!("replicas compare {}", address(old)))
@@ -304,4 +312,95 @@ fn slow_loss_is_refused_if_it_is_avoidable_or_changes_the_schema() {
             .map(|file| file.path())
             .all(|path| path.extension().is_none_or(|end| end != "binlog"))
     );
+}
+
+/// Commits an empty transaction for each GTID of a range, each in a file of its own.
+fn commit_by_hand(server: &Server, range: &str) {
+    let (uuid, numbers) = range.split_once(':').expect("a GTID");
+    let (first, last) = numbers.split_once('-').unwrap_or((numbers, numbers));
+    for number in first.parse::<u64>().expect("a number")..=last.parse().expect("a number") {
+        server.run(&[
+            &format!("SET gtid_next = '{uuid}:{number}'"),
+            "BEGIN",
+            "COMMIT",
+            "SET gtid_next = AUTOMATIC",
+            "FLUSH LOCAL BINARY LOGS",
+        ]);
+    }
+}
+
+#[test]
+fn slow_empty_transactions_before_the_promotion_are_recognized() {
+    for version in [Version::V8_4, Version::V5_7] {
+        let (mut set, operator, proxy) = beside_a_tool("accept-loss-at-once", version);
+        let [current, direct] = ["current", "direct"].map(|name| replica_of_node(&set, name));
+        let missing = write_unreplicated(&set, &proxy);
+        for replica in [&current, &direct] {
+            wait_same_executed(&set.servers[0], replica);
+        }
+        commit_by_hand(&set.servers[1], &missing);
+        direct.run_translated(&["STOP REPLICA"]);
+        kill_source(&mut set);
+        let promoted = &set.servers[1];
+        promote(promoted);
+        promoted.run(&["INSERT INTO shop.items VALUES (4, 'oats')"]);
+        set.wait_source(1);
+        set.wait_alert("promoted-too-early", "empty transaction");
+
+        let accept = format!("source accept-loss {} --yes --json", set.address(1));
+        assert_eq!(
+            operator.run(&accept).expect(0, "").json()["abandoned"],
+            missing
+        );
+        set.wait_cleared(&["promoted-too-early", "source-differs"]);
+        wait_refused(&current, "kingbus replicas rebuild");
+        let changes = operator.run("changes --after earliest --until latest");
+        assert!(!changes.expect(0, "oats").output.contains("milk"));
+
+        follow(&direct, &[promoted.port()]);
+        wait_same_executed(promoted, &direct);
+        operator
+            .run(&format!("replicas attach {}", address(&direct)))
+            .expect(3, "kingbus replicas compare");
+    }
+}
+
+#[test]
+fn slow_empty_transactions_at_the_sources_address_need_a_decision() {
+    for is_harmless in [false, true] {
+        let layout = Layout {
+            managed: false,
+            ..Layout::PAIR
+        };
+        let mut set = ReplicaSet::start("accept-loss-endpoint", layout);
+        let version = set.servers[0].version();
+        let mut operator = Operator::of(&set.scratch, &set.cluster.nodes[0], version);
+        operator.export("KINGBUS_SOURCE_PASSWORD", REPL);
+        set.servers[1].run_translated(&["STOP REPLICA"]);
+        set.servers[0].run(&["INSERT INTO shop.writes VALUES (1, 0, 0)"]);
+        let executed = set.servers[0].executed();
+        kill_source(&mut set);
+        let promoted = &set.servers[1];
+        promote(promoted);
+        let subtract = format!("SELECT GTID_SUBTRACT('{executed}', @@GLOBAL.gtid_executed)");
+        let missing: String = promoted.row(&subtract).expect("a set");
+        commit_by_hand(promoted, &missing);
+        // The markers will wait for kingbus too.
+        promoted.run(&["SET GLOBAL rpl_semi_sync_source_enabled = ON"]);
+        let set_source = format!("source set --host {} --user {REPL}", set.address(1));
+        operator.run(&format!("{set_source} --semi-sync --force"));
+        promoted.run(&["INSERT INTO shop.writes VALUES (1, 0, 0)"]);
+        set.wait_alert("promoted-too-early", &missing);
+
+        operator.run(&set_source).expect(1, "an empty transaction");
+        if is_harmless {
+            operator.run(&format!("{set_source} --force")).expect(0, "");
+        } else {
+            operator
+                .run(&format!("source accept-loss {} --yes", set.address(1)))
+                .expect(0, &missing);
+        }
+        set.wait_cleared(&["promoted-too-early", "source-differs"]);
+        promoted.run(&["INSERT INTO shop.writes VALUES (2, 0, 0)"]);
+    }
 }

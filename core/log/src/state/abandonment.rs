@@ -38,23 +38,41 @@ impl Applied {
         };
         let last_scn = self.scn();
         let servers = self.catalog.servers();
+        let source = self.catalog.source.clone();
+        let is_source = source
+            .as_ref()
+            .is_some_and(|one| one.server() == loss.server);
         let safeguards = &mut self.catalog.safeguards;
+        let was_recorded = safeguards.promoted_without.remove(&loss.server).is_some();
+        let identity = self.catalog.identity.as_ref();
+        let followed = identity.filter(|_| was_recorded && is_source);
         safeguards.abandonments.push(Abandonment {
             gtids,
             executed_count: self.executed.count(),
             last_file: file.name.clone(),
+            source_uuid: followed.map(|identity| identity.server_uuid),
         });
-        safeguards.promoted_without.remove(&loss.server);
         for server in servers {
             if server != loss.server && !loss.unaffected.contains(&server) {
                 safeguards.require_comparison(server);
             }
+        }
+        // It may come back writable, so it is watched as after a failover.
+        if let Some(former) = source.filter(|_| !is_source) {
+            safeguards.promoted_without.remove(&former.server());
+            self.catalog.failover_state.keep_as_candidate(&former);
         }
         self.catalog.cdc.note_gap(last_scn, self.index);
     }
 }
 
 impl Safeguards {
+    /// The next source has replicated the empty transactions of a source that was promoted too early.
+    pub(super) fn pass_on_empty_transactions(&mut self, from: Option<Server>, to: Option<Server>) {
+        let gtids = from.and_then(|from| self.promoted_without.remove(&from));
+        self.promoted_without.extend(to.zip(gtids));
+    }
+
     /// Marks a server whose past is unknown, if anything has been abandoned.
     pub(super) fn require_comparison(&mut self, server: Server) {
         if !self.abandonments.is_empty() && !server.is_service() {

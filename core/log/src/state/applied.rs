@@ -329,7 +329,10 @@ impl Applied {
                 if named != before.as_ref().map(|source| source.server()) {
                     self.catalog.stood_down = None;
                 }
-                self.catalog.safeguards.source_configured(named.as_ref());
+                let former = before.as_ref().map(|source| source.server());
+                let safeguards = &mut self.catalog.safeguards;
+                safeguards.source_configured(named.as_ref());
+                safeguards.pass_on_empty_transactions(former, named.clone());
                 self.catalog.update_semi_sync_expectation();
                 self.catalog
                     .failover_state

@@ -309,11 +309,13 @@ impl FailoverState {
             });
             return;
         }
-        if switch.is_none() && !had_operation {
-            return;
+        if let Some(before) = before.filter(|_| switch.is_some() || had_operation) {
+            self.keep_as_candidate(before);
         }
-        let before = before.filter(|before| self.candidate(&before.server()).is_none());
-        if let Some(before) = before.filter(|_| self.candidates.len() < CANDIDATES_MAX) {
+    }
+
+    pub(super) fn keep_as_candidate(&mut self, before: &SourceDefinition) {
+        if self.candidate(&before.server()).is_none() && self.candidates.len() < CANDIDATES_MAX {
             let definition = SourceDefinition {
                 start: Start::Earliest,
                 ..before.clone()

@@ -386,6 +386,7 @@ impl IngestHandler<'_> {
 
     /// Reconnects or resets the backoff if an applied command requires it.
     pub(super) fn command_applied(&mut self, command: &Command) {
+        self.update_unchecked(command);
         match command {
             Command::SetSource { .. } => {
                 (self.ingest.watch, self.ingest.unlinked_file) = Default::default();

@@ -4,6 +4,7 @@
 
 mod commits;
 mod connection;
+mod empty_transactions;
 mod endpoint;
 mod lease;
 mod lockout;
@@ -28,6 +29,7 @@ use kingbus_log::state::catalog::{Identity, Refusal};
 use serde::Serialize;
 
 use self::commits::SemiSyncWatch;
+use self::empty_transactions::Unchecked;
 use self::endpoint::Endpoint;
 use self::lockout::Attempts;
 use self::source_reachability::{PROBE, SourceReachability};
@@ -118,6 +120,7 @@ pub(crate) struct Ingest {
     standby_since: Option<Tick>,
     /// Why the current connection has no lease on the source.
     lease_error: Option<String>,
+    unchecked: Option<Unchecked>,
     reachability: SourceReachability,
     endpoint: Endpoint,
     watch: SemiSyncWatch,
@@ -246,6 +249,7 @@ impl Ingest {
             | SourceInput::Waits { epoch, .. }
             | SourceInput::Begun { epoch }
             | SourceInput::Lease { epoch, .. }
+            | SourceInput::CheckedEmpty { epoch, .. }
             | SourceInput::Failed { epoch, .. } => !self.is_current(*epoch),
             SourceInput::AwaitsPermit { .. }
             | SourceInput::TaskFinished { .. }
@@ -316,12 +320,16 @@ impl IngestHandler<'_> {
                 self.source_failed(failure);
                 self.check_spares_if_locked_out();
             }
+            SourceInput::CheckedEmpty { epoch, is_empty } if self.ingest.is_current(epoch) => {
+                self.checked_empty(is_empty);
+            }
             SourceInput::Spare { id, report } => self.spare_reported(id, &report),
 
             SourceInput::Established { .. }
             | SourceInput::Probed { .. }
             | SourceInput::Begun { .. }
             | SourceInput::Lease { .. }
+            | SourceInput::CheckedEmpty { .. }
             | SourceInput::Waits { .. }
             | SourceInput::Chunk { .. }
             | SourceInput::Failed { .. } => {}

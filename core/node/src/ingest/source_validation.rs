@@ -190,6 +190,7 @@ impl IngestHandler<'_> {
         self.ingest.read_only = facts.read_only;
         self.record_source_gtids(facts);
         self.update_identity(facts);
+        self.check_empty_if_due(facts);
     }
 
     fn record_source_gtids(&mut self, facts: &SourceFacts) {
@@ -292,7 +293,13 @@ fn check_can_resume(have: &GtidSet, facts: &SourceFacts) -> Result<(), Failure> 
 
 /// Checks that the source has empty transactions in place of the abandoned ones.
 fn check_has_emptied(applied: &Applied, facts: &SourceFacts) -> Result<(), Failure> {
-    let missing = applied.abandoned().gtids.minus(&facts.executed.emptied());
+    let mut missing = applied.abandoned().gtids.minus(&facts.executed.emptied());
+    // With semi-sync, that server cannot commit the markers unless ingest runs.
+    for one in &applied.catalog.safeguards.abandonments {
+        if one.source_uuid == Some(facts.server_uuid) {
+            missing.subtract(&one.gtids);
+        }
+    }
     if missing.is_empty() {
         return Ok(());
     }

@@ -12,7 +12,7 @@ use kingbus_api::dump::DumpRequest;
 use kingbus_api::dump_errors::DumpError;
 use kingbus_api::facts::{SourceFacts, SourceVariables};
 use kingbus_base::types::{Coordinate, Epoch, NodeId, ReplicaId, Slice, Span};
-use kingbus_binlog::gtid::GtidSet;
+use kingbus_binlog::gtid::{Gtid, GtidSet};
 use kingbus_failover::{Task, TaskResult};
 pub use kingbus_log::DiskEffect;
 use kingbus_log::Done;
@@ -115,6 +115,8 @@ pub enum SourceInput {
     TaskFinished { number: u64, result: TaskResult },
     /// From a spare connection.
     Spare { id: SpareId, report: SpareReport },
+    /// The result of [`SourceEffect::CheckEmpty`].
+    CheckedEmpty { epoch: Epoch, is_empty: bool },
 }
 
 /// An effect on the source connection.
@@ -162,6 +164,15 @@ pub enum SourceEffect {
     Permit { number: u64, is_granted: bool },
     /// For a spare connection.
     Spare { id: SpareId, order: SpareOrder },
+    /// Find out on a separate connection whether this GTID was committed on the source as an empty
+    /// transaction. Reply with `CheckedEmpty`, unless that fails.
+    CheckEmpty {
+        epoch: Epoch,
+        definition: SourceDefinition,
+        gtid: Gtid,
+        /// The source's GTIDs.
+        executed: GtidSet,
+    },
 }
 
 /// An input from a client connection.

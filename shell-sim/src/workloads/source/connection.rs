@@ -180,6 +180,8 @@ impl Workload for Connections {
             // The failover workload has the servers that these need.
             SourceEffect::Task { .. } | SourceEffect::Permit { .. } => {}
             SourceEffect::Spare { .. } => {}
+            // Like a connection that fails. No server of this workload has such transactions.
+            SourceEffect::CheckEmpty { .. } => {}
         }
         Ok(())
     }

@@ -38,8 +38,8 @@ const INGEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 const TABLES_SHOWN: usize = 100;
 
-const NEXT_STEPS: &str = "Next, take a backup, and see `kingbus status` for the replicas to rebuild or \
-    attach, the candidates to compare, and the sinks to repair.";
+const NEXT_STEPS: &str = "Next, take a backup, and rebuild or attach each replica of kingbus as its \
+    replication error says. `kingbus status` names the candidates to compare and the sinks to repair.";
 
 #[derive(Debug, Args)]
 pub(crate) struct AcceptLossArgs {
@@ -62,10 +62,9 @@ impl AcceptLossArgs {
         let status = fetch_status(&client)?.status;
         let recorded = status.promoted_without.get(&server.to_string());
         let loss = Loss::of(&mut world, &server, &recorded.cloned().unwrap_or_default())?;
-        let empty = match &loss.doubtful {
-            Some(gtids) => salvage::read(&world.connections, &server, gtids, &mut |_| Ok(()))?.1,
-            None => GtidSet::new(),
-        };
+        let empty = loss.find_empty(&mut world, |world, wanted| {
+            salvage::read(&world.connections, &server, wanted, &mut |_| Ok(())).map(|read| read.1)
+        })?;
         let lost = loss.to_abandon(&empty)?;
         let mut file = None;
         if lost.is_empty() {
@@ -77,7 +76,8 @@ impl AcceptLossArgs {
                 "{server} is not missing any transaction, so there is no loss to accept."
             );
             let effect = format!(
-                "Finish an earlier run, if {server} has any empty transactions left to commit.\n"
+                "The loss is already accepted. Any empty transactions that {server} still needs are \
+                 committed.\n"
             );
             if !self.confirm.proceed("Proceed?", || Ok(effect))? {
                 return Ok(());

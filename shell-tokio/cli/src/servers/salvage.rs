@@ -59,7 +59,7 @@ pub(super) fn write_file(
     let directory = std::env::current_dir().context("the current directory")?;
     let cannot_write = || {
         format!(
-            "cannot write to {}, so nothing was erased",
+            "cannot write to {}, so nothing was changed",
             directory.display()
         )
     };

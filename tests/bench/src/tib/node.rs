@@ -238,6 +238,7 @@ impl LogWriter {
             SourceEffect::Probe { .. }
             | SourceEffect::Task { .. }
             | SourceEffect::Spare { .. }
+            | SourceEffect::CheckEmpty { .. }
             | SourceEffect::Permit { .. }
             | SourceEffect::Disconnect { .. } => {}
         }

@@ -1,0 +1,87 @@
+//! Finds out whether someone has committed an empty transaction on a MySQL server under a given GTID.
+
+use bytes::BytesMut;
+use kingbus_binlog::event::{Checksum, FormatDescription, GtidEvent, Header, Query, kind};
+use kingbus_binlog::gtid::{Gtid, GtidSet};
+use kingbus_protocol::packet::{Inbound, PACKET_BYTES_MAX};
+
+use crate::reply::{ServerError, is_eof};
+use crate::{Failure, dump};
+
+#[derive(Debug)]
+pub struct EmptyTransactionReader {
+    gtid: Gtid,
+    inbound: Inbound,
+    checksum: Checksum,
+    /// The ID of the server that wrote the file. A replicated transaction keeps that of its origin.
+    server_id: u32,
+    has_begun: bool,
+}
+
+impl EmptyTransactionReader {
+    /// Makes the server send its events unchanged.
+    pub const SETUP: &str = "SET @master_binlog_checksum = @@GLOBAL.binlog_checksum, \
+        @source_binlog_checksum = @@GLOBAL.binlog_checksum";
+
+    /// Returns a reader, and the command to send after [`SETUP`](Self::SETUP).
+    pub fn new(gtid: Gtid, executed: &GtidSet) -> (EmptyTransactionReader, Vec<u8>) {
+        let reader = EmptyTransactionReader {
+            gtid,
+            inbound: Inbound::new(PACKET_BYTES_MAX),
+            checksum: Checksum::None,
+            server_id: 0,
+            has_begun: false,
+        };
+        // With server ID 0, the dump displaces no replica and does not wait for new events.
+        (
+            reader,
+            dump::command(0, &executed.minus(&GtidSet::of(gtid))),
+        )
+    }
+
+    /// Consumes packets, and returns the answer once it is known.
+    pub fn receive(&mut self, input: &mut BytesMut) -> Result<Option<bool>, Failure> {
+        while let Some(payload) = self.inbound.feed(input) {
+            let payload = match payload {
+                Ok(payload) => payload.bytes,
+                Err(_) if self.has_begun => return Ok(Some(false)),
+                Err(error) => return Err(error.to_string().into()),
+            };
+            let answer = match &payload[..] {
+                [0, event @ ..] => self.event(event).ok_or("malformed event")?,
+                end if is_eof(end) => Some(false),
+                error => {
+                    let error = ServerError::parse(error).ok_or("malformed packet")?;
+                    return Err(error.to_string().into());
+                }
+            };
+            if answer.is_some() {
+                return Ok(answer);
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns `None` if the event is malformed.
+    fn event(&mut self, event: &[u8]) -> Option<Option<bool>> {
+        let head = Header::parse(event)?;
+        Some(match head.kind {
+            kind::QUERY if self.has_begun => {
+                let statement = Query::parse(event, self.checksum).ok()?.statement;
+                (statement != b"BEGIN").then_some(statement == b"COMMIT")
+            }
+            _ if self.has_begun => Some(false),
+            kind::FORMAT_DESCRIPTION => {
+                self.checksum = FormatDescription::parse(event).ok()?.checksum;
+                self.server_id = head.server_id;
+                None
+            }
+            kind::GTID | kind::GTID_TAGGED => {
+                self.has_begun =
+                    GtidEvent::parse(event, self.checksum).ok()?.gtid == Some(self.gtid);
+                (self.has_begun && head.server_id != self.server_id).then_some(false)
+            }
+            _ => None,
+        })
+    }
+}
