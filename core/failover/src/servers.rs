@@ -58,6 +58,11 @@ pub(crate) struct Watch {
     pub(crate) progressed_at: Tick,
     /// The GTIDs that were last judged errant.
     pub(crate) errant: GtidSet,
+    /// When the visit finished that they are from.
+    pub(crate) judged_at: Tick,
+    /// Those that a later visit has shown to precede a promotion. A single visit can read `read_only` before
+    /// the promotion, and the GTIDs after the first writes.
+    pub(crate) confirmed_errant: GtidSet,
     /// The cluster's executed set at the previous visit and at the latest. A replica that has the
     /// former is keeping up.
     pub(crate) store_at_visits: [Option<GtidSet>; 2],

@@ -260,7 +260,9 @@ impl<'a> Topology<'a> {
         errant.subtract(&self.ahead(seen));
         match self.servers.get(server) {
             // What it has committed since its promotion is the new history.
-            Some(watch) if self.was_promoted(server, seen) => errant.intersection(&watch.errant),
+            Some(watch) if self.was_promoted(server, seen) => {
+                errant.intersection(&watch.confirmed_errant)
+            }
             Some(_) | None => errant,
         }
     }

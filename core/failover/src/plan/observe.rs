@@ -44,6 +44,7 @@ impl Planner<'_> {
                     topology.errant(&server, seen),
                     channel.map(|one| one.name.clone()),
                     is_failing,
+                    topology.was_promoted(&server, seen),
                 )
             });
             let watch = self
@@ -54,7 +55,11 @@ impl Planner<'_> {
                     writable_until: view.now,
                     ..Watch::default()
                 });
-            if let Some((errant, channel, is_failing)) = derived {
+            if let Some((errant, channel, is_failing, was_promoted)) = derived {
+                let judged_at = std::mem::replace(&mut watch.judged_at, watch.finished_at);
+                if judged_at != watch.finished_at && !was_promoted {
+                    watch.confirmed_errant = watch.errant.intersection(&errant);
+                }
                 (watch.errant, watch.own_channel) = (errant, channel);
                 watch.failing_since = is_failing.then(|| watch.failing_since.unwrap_or(view.now));
             }

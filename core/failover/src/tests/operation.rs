@@ -30,3 +30,31 @@ fn server_that_another_tool_promoted_is_not_followed_once_it_is_read_only() {
         })
     });
 }
+
+#[test]
+fn write_is_errant_only_if_a_later_visit_shows_that_it_preceded_the_promotion() {
+    fn write(seen: &mut Observation) {
+        seen.executed.union(&gtids(2, 1));
+    }
+    let cases: &[Case<bool>] = &[
+        ("one visit", |set| set.see(2, write), false),
+        (
+            "two visits",
+            |set| (0..2).for_each(|_| set.see(2, write)),
+            true,
+        ),
+    ];
+    check(cases, |set| {
+        set.see(1, detach);
+        for _ in 0..2 {
+            set.see(2, |seen| {
+                promote(seen);
+                write(seen);
+            });
+        }
+        set.ask(|topology| {
+            let seen = topology.current(&db(2)).expect("it was observed");
+            !topology.errant(&db(2), seen).is_empty()
+        })
+    });
+}
