@@ -176,14 +176,17 @@ impl Job<'_> {
         unknown.union(&self.seen.binlog_state);
         unknown.subtract(&self.cluster.stored);
         let has_written = !unknown.of_uuid(self.seen.uuid).is_empty();
-        let Some(own) = self.own() else {
-            return has_written;
+        let has_received = |channel: &Channel| {
+            let of_upstream = unknown.of_uuid(channel.source_uuid.unwrap_or_default());
+            unknown.intersects(&channel.retrieved) || !of_upstream.is_empty()
         };
-        let mut received = unknown.intersection(&own.retrieved);
-        received.union(&unknown.of_uuid(own.source_uuid.unwrap_or_default()));
+        // A channel from the promoted server may have delivered nothing that identifies this stream.
+        let Some(own) = self.own() else {
+            return has_written || self.seen.channels.iter().flatten().any(has_received);
+        };
         // Its workers commit out of order, so the missing transactions may only be waiting in its relay log.
         let has_skipped = !own.retrieved.contains_set(self.wait.missing());
-        has_written && self.seen.is_writable() || has_skipped && !received.is_empty()
+        has_written && self.seen.is_writable() || has_skipped && has_received(own)
     }
 
     /// Whether the replica's own applier is about to get some of the missing transactions.
