@@ -28,7 +28,8 @@ fn statements_for_table(name: &Name) -> [String; 5] {
             "{parents} WHERE REFERENCED_COLUMN_NAME IS NOT NULL"
         )),
         format!(
-            "SELECT INDEX_NAME, NON_UNIQUE, COLUMN_NAME FROM information_schema.STATISTICS {of_table}"
+            "SELECT INDEX_NAME, NON_UNIQUE, COLUMN_NAME FROM information_schema.STATISTICS {of_table} \
+             ORDER BY SEQ_IN_INDEX"
         ),
         format!("SELECT ENGINE, TABLE_TYPE, TABLE_ROWS FROM information_schema.TABLES {of_table}"),
     ]
