@@ -43,6 +43,7 @@ pub struct Download {
     current: ObjectReader,
     /// The remaining parts of an open file, the last one first.
     later: Vec<ObjectReader>,
+    marks_corruption: bool,
     _counted: CountGuard<'static>,
 }
 
@@ -79,7 +80,17 @@ impl Download {
         Ok(Download {
             current: later.pop().unwrap_or_else(whole),
             later,
+            marks_corruption: true,
             _counted: CountGuard::new(&ARCHIVE_READERS),
+        })
+    }
+
+    /// Like [`with_digest`](Self::with_digest), for a caller that replaces corrupt data. A marker could have
+    /// the same time as the replacement, and would then apply to it.
+    pub fn of_upload(bucket: &Bucket, file: &Manifest) -> Result<Download, ArchiveError> {
+        Ok(Download {
+            marks_corruption: false,
+            ..Download::with_digest(bucket, file)?
         })
     }
 
@@ -94,6 +105,7 @@ impl Download {
         Ok(Download {
             current: ObjectReader::of_part(bucket, file, kind, part),
             later: Vec::new(),
+            marks_corruption: false,
             _counted: CountGuard::new(&ARCHIVE_READERS),
         })
     }
@@ -110,6 +122,7 @@ impl Download {
                 &piece.sha256,
             ),
             later: Vec::new(),
+            marks_corruption: false,
             _counted: CountGuard::new(&ARCHIVE_READERS),
         }
     }
@@ -142,6 +155,7 @@ impl Download {
             match self.current.next().await {
                 Ok(Some(block)) => return Ok(Some(block)),
                 Ok(None) => {}
+                Err(error) if !self.marks_corruption => return Err(error),
                 Err(error) => return Err(self.current.mark_corrupt(error).await),
             }
             match self.later.pop() {

@@ -79,13 +79,19 @@ impl FileArchiver<'_> {
         draft: &Manifest,
         stored: Option<&Manifest>,
     ) -> Result<Manifest, ArchiverError> {
-        let Some(stored) = stored.filter(|stored| stored.key == draft.key) else {
-            return self.overwrite(draft).await;
+        let file = match stored.filter(|stored| stored.key == draft.key) {
+            Some(stored) => match self.verified(stored.clone()).await {
+                Err(error) if error.is_lost() => self.overwrite(draft).await?,
+                verified => verified?,
+            },
+            None => self.overwrite(draft).await?,
         };
-        match self.verified(stored.clone()).await {
-            Err(error) if error.is_lost() => self.overwrite(draft).await,
-            verified => Ok(verified?),
+        // A marker that stays is ignored, unless it is from the same second as the new data.
+        let marker = ObjectName::corruption_marker(&draft.name);
+        if let Err(error) = self.bucket.delete(&marker).await {
+            info!("{error}");
         }
+        Ok(file)
     }
 
     /// Stores the schema history, and then the manifest, which marks the file as archived.
@@ -123,7 +129,7 @@ impl FileArchiver<'_> {
     }
 
     async fn verified(&self, file: Manifest) -> Result<Manifest, ArchiveError> {
-        let download = Download::with_digest(self.bucket, &file)?;
+        let download = Download::of_upload(self.bucket, &file)?;
         Ok(Manifest {
             object_bytes: Some(self.read_back(download).await?),
             ..file
