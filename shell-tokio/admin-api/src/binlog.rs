@@ -1,5 +1,7 @@
 //! Defines the requests and responses for the stored binlog, its readers and its retention.
 
+use std::ops::Not;
+
 use kingbus_api::report::ReplicaReport;
 use kingbus_api::retention::{GRACE_BYTES_DEFAULT, GRACE_SECONDS_DEFAULT, Limits};
 use kingbus_api::search::FoundTransaction;
@@ -186,6 +188,10 @@ pub struct WantedFiles {
     /// Return only this many of the newest files. They come from the node's latest listing. Without it,
     /// or with 0, the node first lists the whole archive.
     pub newest: Option<usize>,
+    /// Shorten `before` where possible, by leaving out the GTIDs that the previous file has there.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    #[cfg_attr(feature = "schema", schemars(!skip_serializing_if))]
+    pub relative: bool,
 }
 
 /// A binlog file in the archive.
@@ -202,6 +208,9 @@ pub struct ArchivedFile {
     pub last_commit: Option<String>,
     /// GTIDs executed before this file.
     pub before: GtidSet,
+    /// Whether the previous file's `before` has to be added to this one's. Only on request.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub relative: bool,
     /// GTIDs in this file.
     pub gtids: GtidSet,
     /// GTIDs after this file that are missing from both the archive and the nodes.

@@ -74,6 +74,10 @@ pub(crate) fn list_backups(bucket: &Bucket) -> Result<Backups> {
 
 /// Makes the node list the whole storage again, and returns what it has found.
 pub(crate) fn refreshed_status(client: &Client) -> Result<ArchiveStatus> {
-    client.scan(&endpoints::ARCHIVED_FILES.query(&WantedFiles { newest: Some(0) }))?;
+    let none = WantedFiles {
+        newest: Some(0),
+        ..WantedFiles::default()
+    };
+    client.scan(&endpoints::ARCHIVED_FILES.query(&none))?;
     Ok(client.get(&endpoints::ARCHIVE)?)
 }

@@ -217,10 +217,12 @@ fn choose<'a>(
 /// Checks that `files` contain everything after the bound.
 fn check_covers(from: &Bound, files: &[RemoteFile]) -> Result<()> {
     match (from, files.first()) {
-        (Bound::Gtids(has), Some(first)) if !has.contains_set(&first.before) => Err(anyhow!(
-            "--since: these transactions are purged and not in the set: {}",
-            first.before.minus(has)
-        )),
+        (Bound::Gtids(has), Some(first)) if !has.contains_set(&first.before.to_set()) => {
+            Err(anyhow!(
+                "--since: these transactions are purged and not in the set: {}",
+                first.before.to_set().minus(has)
+            ))
+        }
         (Bound::Place(place), _) if files.iter().all(|file| file.name != place.file) => {
             Err(anyhow!(
                 "There is no file {}. See `kingbus binlogs` and `kingbus archive list`.",

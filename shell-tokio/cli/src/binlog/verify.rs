@@ -150,7 +150,7 @@ fn check(
     }
     let right = survey
         .finish(&said)
-        .and_then(|()| survey.follows(&file.before));
+        .and_then(|()| survey.follows(&file.before.to_set()));
     right.with_context(|| file.label())?;
     Ok((!grows && survey.is_whole()).then(|| hex::encode(digest.finalize())))
 }

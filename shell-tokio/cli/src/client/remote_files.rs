@@ -5,8 +5,9 @@ use std::io::Read;
 use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
-use kingbus_admin_api::binlog::{ArchivedFile, Binlog, WantedFiles};
+use kingbus_admin_api::binlog::{Binlog, WantedFiles};
 use kingbus_admin_api::endpoints;
+use kingbus_archive::SharedGtids;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_source::number;
 
@@ -19,7 +20,7 @@ const FIRST_REQUEST_FILES: usize = 8;
 pub(crate) struct RemoteFile {
     pub(crate) name: String,
     pub(crate) bytes: u64,
-    pub(crate) before: GtidSet,
+    pub(crate) before: SharedGtids,
     pub(crate) gtids: GtidSet,
     /// GTIDs missing after this file.
     pub(crate) gap: GtidSet,
@@ -35,12 +36,13 @@ impl RemoteFile {
         // A purge between the two requests may cover files in the list.
         let mut had = client.get(&endpoints::STATUS)?.status.purged;
         files.iter().for_each(|file| had.subtract(&file.gtids));
+        let mut had = SharedGtids::default().with(&had);
         let all = files.into_iter().map(
             |Binlog {
                  name, bytes, gtids, ..
              }| {
                 let before = had.clone();
-                had.union(&gtids);
+                had = had.with(&gtids);
                 RemoteFile {
                     name,
                     bytes,
@@ -61,29 +63,27 @@ impl RemoteFile {
     }
 
     fn newest_archived(client: &Client, newest: Option<usize>) -> Result<Vec<RemoteFile>> {
-        let files = client.get(&endpoints::ARCHIVED_FILES.query(&WantedFiles { newest }))?;
-        let all = files.into_iter().map(
-            |ArchivedFile {
-                 name,
-                 bytes,
-                 sha256,
-                 before,
-                 gtids,
-                 gap,
-                 corrupt,
-                 ..
-             }| {
-                RemoteFile {
-                    name,
-                    bytes,
-                    before,
-                    gtids,
-                    gap,
-                    is_corrupt: corrupt,
-                    sha256: Some(sha256),
-                }
-            },
-        );
+        let wanted = WantedFiles {
+            newest,
+            relative: true,
+        };
+        let files = client.get(&endpoints::ARCHIVED_FILES.query(&wanted))?;
+        let mut before = SharedGtids::default();
+        let all = files.into_iter().map(|file| {
+            if !file.relative {
+                before = SharedGtids::default();
+            }
+            before = before.with(&file.before);
+            RemoteFile {
+                name: file.name,
+                bytes: file.bytes,
+                before: before.clone(),
+                gtids: file.gtids,
+                gap: file.gap,
+                is_corrupt: file.corrupt,
+                sha256: Some(file.sha256),
+            }
+        });
         Ok(all.collect())
     }
 
@@ -121,7 +121,7 @@ impl RemoteFile {
         RemoteFile::newest_archived(client, Some(0))?;
         loop {
             let files = RemoteFile::newest_archived(client, Some(count))?;
-            if files.len() < count || executed.contains_set(&files[0].before) {
+            if files.len() < count || executed.contains_set(&files[0].before.to_set()) {
                 return Ok(files);
             }
             count *= 4;

@@ -185,7 +185,7 @@ fn save(client: &Client, server: &Server, lost: &GtidSet) -> Result<PathBuf> {
     let mut files = RemoteFile::own(client)?;
     if files
         .first()
-        .is_some_and(|first| first.before.intersects(lost))
+        .is_some_and(|first| first.before.to_set().intersects(lost))
     {
         files.splice(..0, RemoteFile::older(client, &files)?);
     }

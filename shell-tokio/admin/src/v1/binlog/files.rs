@@ -12,7 +12,7 @@ use axum::{Extension, Json};
 use kingbus_admin_api::binlog::{ArchiveStatus, ArchivedFile, RecoverableRange, WantedFiles};
 use kingbus_api::dump_errors::DumpError;
 use kingbus_api::refusal::{ErrorCode, Refusal};
-use kingbus_archive::{LogState, Recoverable, RetainedStart};
+use kingbus_archive::{LogState, Recoverable, RetainedStart, SharedGtids};
 use kingbus_archive_storage::Download;
 use kingbus_mysql_port::local_dump::{Ended, LocalFile};
 use kingbus_platform::metrics::gauge::CountGuard;
@@ -93,7 +93,7 @@ pub(crate) async fn archived(
     query: Result<Query<WantedFiles>, QueryRejection>,
 ) -> Result<JsonArray<ArchivedFile>, Response> {
     stay.remove_deadline();
-    let Query(WantedFiles { newest }) = query.map_err(Failure::from)?;
+    let Query(WantedFiles { newest, relative }) = query.map_err(Failure::from)?;
     let status = port.status().await?;
     let seen = match newest {
         None | Some(0) => port.dumps.archive().list(&status).await,
@@ -109,6 +109,7 @@ pub(crate) async fn archived(
         let gaps = inventory.gaps(Some(&RetainedStart::from(&*status)));
         let mut gaps = BTreeMap::from_iter(gaps.into_iter().map(|gap| (gap.after, gap.missing)));
         let older = newest.map_or(0, |newest| inventory.file_count().saturating_sub(newest));
+        let mut previous = SharedGtids::default();
         for (entry, skipped) in inventory.after_files(older) {
             let files = match seen.bucket.files_of(entry).await {
                 Ok(files) => files,
@@ -118,12 +119,15 @@ pub(crate) async fn archived(
                 }
             };
             for file in &files[skipped..] {
+                let added = file.before.added_since(&previous).filter(|_| relative);
+                previous = file.before.clone();
                 let listed = ArchivedFile {
                     name: file.name.clone(),
                     bytes: file.bytes,
                     sha256: file.sha256.clone(),
                     last_commit: file.last_commit.clone(),
-                    before: file.before.to_set(),
+                    relative: added.is_some(),
+                    before: added.unwrap_or_else(|| file.before.to_set()),
                     gtids: file.gtids.clone(),
                     gap: gaps.remove(&file.name).unwrap_or_default(),
                     corrupt: seen.contents.is_corrupt(&file.name),

@@ -326,7 +326,7 @@ impl<'a> Job<'a> {
         // Later transactions can drop them, so the search has no gap up to the target.
         let start = RemoteFile::own(client)?
             .first()
-            .map(|file| file.before.clone());
+            .map(|file| file.before.to_set());
         let created =
             writes::created_objects(client, &start.unwrap_or_default(), &self.point.executed)?;
         if created.iter().next().is_none() {

@@ -37,7 +37,7 @@ pub(super) fn files_after(client: &Client, executed: &GtidSet) -> Result<Vec<Rem
     let mut files = RemoteFile::own(client)?;
     if files
         .first()
-        .is_some_and(|first| !executed.contains_set(&first.before))
+        .is_some_and(|first| !executed.contains_set(&first.before.to_set()))
     {
         files.splice(..0, RemoteFile::older_after(client, &files, executed)?);
     }
