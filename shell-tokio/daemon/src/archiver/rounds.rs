@@ -290,7 +290,16 @@ impl Rounds {
     ) -> Result<(), ArchiverError> {
         let version = Version(self.shared.node.current_status().await?.cluster_version);
         let history = match self.shared.schemas.current(&self.shared.node).await {
-            Ok(Some(history)) => self.shared.schemas.encode(&history, version).await,
+            Ok(Some(history)) => {
+                let encoded = self.shared.schemas.encode(&history, version).await;
+                if encoded.is_none() {
+                    warn!(
+                        "Archiving {} without the schema history: it is too large",
+                        file.name
+                    );
+                }
+                encoded
+            }
             Ok(None) => None,
             Err(text) if self.archiver.requires_schemas() => {
                 return Err(files.failed(&file, text.into()));
