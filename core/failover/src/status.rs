@@ -74,6 +74,7 @@ impl Reconciler {
             ));
         }
         status.source_warnings.extend(topology.disabled_events());
+        status.source_warnings.extend(topology.many_events());
         status
             .source_warnings
             .extend(source.into_iter().flat_map(|seen| checks::unchecked(seen)));

@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::observation::Observation;
 
-/// The events of a server with more are not recorded. Their names must fit in one Raft entry.
-pub const EVENTS_MAX: usize = 2_000;
+/// The events of a server with more are not recorded. Each takes 11 bytes in every checkpoint.
+pub const EVENTS_MAX: usize = 10_000;
 
 pub(crate) const ALL_EVENTS: &str = "SELECT EVENT_SCHEMA, EVENT_NAME, DEFINER, STATUS, \
     @@GLOBAL.event_scheduler FROM information_schema.events";
@@ -56,10 +56,6 @@ impl Events {
             });
         }
         Some(events)
-    }
-
-    pub fn with_status(&self, status: EventStatus) -> impl Iterator<Item = &Event> {
-        self.all.iter().filter(move |event| event.status == status)
     }
 }
 

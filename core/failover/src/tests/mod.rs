@@ -2,6 +2,7 @@
 
 mod conditions;
 mod dry_run;
+mod events;
 mod integrity;
 mod lag;
 mod loss;
