@@ -357,6 +357,7 @@ impl Applied {
                 if before.is_some_and(|before| before.server_uuid != identity.server_uuid) {
                     self.catalog.safeguards.is_role_unpersisted = false;
                 }
+                self.require_empty_check(identity.server_uuid);
             }
             Command::Purge { base, .. } => self.purge(base),
             Command::SetClusterVersion(version) => {

@@ -55,6 +55,8 @@ pub struct Safeguards {
     /// The stored transactions that each server was missing when another tool promoted it. Having their GTIDs
     /// later does not prove that it has their rows.
     pub promoted_without: BTreeMap<Server, GtidSet>,
+    /// The former source's last transaction, until the leader has read the source's copy of it.
+    pub unchecked_gtid: Option<Gtid>,
     /// `None` if the source has no scheduled events, or too many.
     pub source_events: Option<SourceEvents>,
     pub abandonments: Vec<Abandonment>,
@@ -193,6 +195,23 @@ impl Applied {
     /// Whether the log can record what another tool's promotion has left out, and the source's events.
     pub fn stores_promotion_facts(&self) -> bool {
         self.cluster_version >= PROMOTION_FACTS_VERSION
+    }
+
+    /// Records that a new source may have an empty transaction in place of the last stored one.
+    pub(super) fn require_empty_check(&mut self, uuid: Uuid) {
+        let (Some(source), Some(last)) = (&self.catalog.source, self.last) else {
+            return;
+        };
+        if self.file_source == Some(uuid) || !self.stores_promotion_facts() {
+            return;
+        }
+        let (source, safeguards) = (source.server(), &self.catalog.safeguards);
+        // An operator who has forced this source knows that its rows may differ.
+        let is_known = safeguards.promoted_without.contains_key(&source)
+            || safeguards.differing_tables.contains_key(&source)
+            || self.abandoned().gtids.contains(&last.gtid);
+        let is_wanted = !is_known && !self.catalog.flavor().is_mariadb();
+        self.catalog.safeguards.unchecked_gtid = is_wanted.then_some(last.gtid);
     }
 
     /// Whether [`SafeguardChange::Identified`] would change anything.
@@ -334,6 +353,9 @@ impl Catalog {
                 let all = &mut safeguards.promoted_without;
                 all.retain(|other, _| known.contains(other) && other != server);
                 all.extend(gtids.clone().map(|gtids| (server.clone(), gtids)));
+                safeguards
+                    .unchecked_gtid
+                    .take_if(|_| Some(server) == source.as_ref());
             }
             SafeguardChange::SourceEvents(events) => safeguards.source_events.clone_from(events),
             SafeguardChange::Abandon(_) => unreachable!("it needs more than the catalog"),

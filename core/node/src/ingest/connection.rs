@@ -386,7 +386,9 @@ impl IngestHandler<'_> {
 
     /// Reconnects or resets the backoff if an applied command requires it.
     pub(super) fn command_applied(&mut self, command: &Command) {
-        self.update_unchecked(command);
+        if let Command::Identify(_) = command {
+            self.ingest.empty_check_at = self.node.now;
+        }
         match command {
             Command::SetSource { .. } => {
                 (self.ingest.watch, self.ingest.unlinked_file) = Default::default();

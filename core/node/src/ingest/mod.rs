@@ -29,7 +29,6 @@ use kingbus_log::state::catalog::{Identity, Refusal};
 use serde::Serialize;
 
 use self::commits::SemiSyncWatch;
-use self::empty_transactions::Unchecked;
 use self::endpoint::Endpoint;
 use self::lockout::Attempts;
 use self::source_reachability::{PROBE, SourceReachability};
@@ -120,7 +119,8 @@ pub(crate) struct Ingest {
     standby_since: Option<Tick>,
     /// Why the current connection has no lease on the source.
     lease_error: Option<String>,
-    unchecked: Option<Unchecked>,
+    /// When a new source may next be checked for an empty transaction.
+    empty_check_at: Tick,
     reachability: SourceReachability,
     endpoint: Endpoint,
     watch: SemiSyncWatch,

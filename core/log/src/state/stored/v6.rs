@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kingbus_api::abandonment::Abandonment;
 use kingbus_base::version::Version;
-use kingbus_binlog::gtid::{GtidSet, Uuid};
+use kingbus_binlog::gtid::{Gtid, GtidSet, Uuid};
 use kingbus_protocol::accounts::AccountChange;
 use serde::{Deserialize, Serialize};
 
@@ -53,6 +53,7 @@ enum Field {
     PromotedWithout(BTreeMap<Server, GtidSet>),
     SourceEvents(SourceEvents),
     Abandonments(Vec<Abandonment>),
+    UncheckedGtid(Gtid),
 }
 
 /// What a state and its base have in addition to version 2.
@@ -142,7 +143,8 @@ impl Field {
             | Field::DifferingUuids(_)
             | Field::PromotedWithout(_)
             | Field::SourceEvents(_)
-            | Field::Abandonments(_) => Version(7),
+            | Field::Abandonments(_)
+            | Field::UncheckedGtid(_) => Version(7),
         }
     }
 
@@ -164,6 +166,7 @@ impl Field {
             archive_gap,
             former_streams,
             promoted_without,
+            unchecked_gtid,
             source_events,
             abandonments,
         } = applied.catalog.safeguards.clone();
@@ -197,6 +200,7 @@ impl Field {
             (!promoted_without.is_empty()).then_some(Field::PromotedWithout(promoted_without)),
             source_events.map(Field::SourceEvents),
             (!abandonments.is_empty()).then_some(Field::Abandonments(abandonments)),
+            unchecked_gtid.map(Field::UncheckedGtid),
         ];
         let fields: Vec<Field> = fields.into_iter().flatten().collect();
         assert!(
@@ -223,6 +227,7 @@ impl Field {
             Field::PromotedWithout(servers) => safeguards.promoted_without = servers,
             Field::SourceEvents(events) => safeguards.source_events = Some(events),
             Field::Abandonments(all) => safeguards.abandonments = all,
+            Field::UncheckedGtid(gtid) => safeguards.unchecked_gtid = Some(gtid),
             Field::HeldBack(servers) => safeguards.held_back = servers,
             Field::SemiSyncExpected => safeguards.is_semi_sync_expected = true,
             Field::ServerCas(cas) => safeguards.server_cas = cas,
