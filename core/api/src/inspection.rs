@@ -16,6 +16,8 @@ pub struct Top {
     pub tables: Vec<TableChanges>,
     /// The latest transactions whose effect cannot be counted, such as DDL and statement-format writes.
     pub uncounted: Vec<TopTransaction>,
+    /// The GTID of the latest DDL that is not among them because it changes no table, such as a `GRANT`.
+    pub other_ddl: Option<String>,
     /// The connections to the source that changed the most rows, busiest first.
     #[serde(default)]
     pub connections: Vec<TopConnection>,

@@ -288,10 +288,15 @@ fn slow_empty_transactions_lead_to_the_same_command_and_a_former_source_is_compa
 }
 
 #[test]
-fn slow_loss_is_refused_if_it_is_avoidable_or_changes_the_schema() {
+fn slow_loss_is_refused_if_it_is_avoidable_or_has_ddl() {
+    loss_is_refused("ALTER TABLE shop.items ADD COLUMN stock INT");
+    loss_is_refused("CREATE USER leaver");
+}
+
+fn loss_is_refused(ddl: &str) {
     let (mut set, operator, proxy) = beside_a_tool("accept-loss-refused", Version::V8_4);
     write_unreplicated(&set, &proxy);
-    set.servers[0].run(&["ALTER TABLE shop.items ADD COLUMN stock INT"]);
+    set.servers[0].run(&[ddl]);
     let accept = format!("source accept-loss {} --yes", set.address(1));
     kill_source(&mut set);
     let promoted = &set.servers[1];
@@ -346,6 +351,11 @@ fn slow_empty_transactions_before_the_promotion_are_recognized() {
         promoted.run(&["INSERT INTO shop.items VALUES (4, 'oats')"]);
         set.wait_source(1);
         set.wait_alert("promoted-too-early", "empty transaction");
+        promoted.run(&["CREATE TABLE shop.later (id INT PRIMARY KEY)"]);
+        set.cluster.wait_executed(&promoted.executed());
+        operator
+            .run(&format!("source accept-loss {} --dry-run", set.address(1)))
+            .expect(0, "shop.items: 2 inserted");
 
         let accept = format!("source accept-loss {} --yes --json", set.address(1));
         assert_eq!(

@@ -96,7 +96,10 @@ impl Scanner for Counter {
         let all = &mut self.top.uncounted;
         let is_harmless = match (op, name) {
             (Op::Ddl, _) if text.is_some_and(changes_no_data) => true,
-            (Op::Ddl, (_, None)) => !drops_database(text),
+            (Op::Ddl, (_, None)) if !drops_database(text) => {
+                self.top.other_ddl = Some(of.gtid_text());
+                true
+            }
             (Op::Ddl, (database, Some(table))) => {
                 tool_tables::contains(&(database.into(), table.into()), [].into_iter())
             }

@@ -1,5 +1,6 @@
 //! Implements `kingbus source accept-loss`.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -107,17 +108,18 @@ impl AcceptLossArgs {
 
 /// Describes the transactions, and who has them. Fails if they could have changed the schema history.
 fn describe(client: &Client, status: &Status, server: &Server, lost: &GtidSet) -> Result<String> {
+    let (first, last) = scn_range(client, lost)?;
     let top = client.get(&endpoints::TOP.query(&TopQuery {
-        since: Some(format!("scn:{}", first_scn(client, lost)?)),
-        until: None,
+        since: Some(format!("scn:{first}")),
+        until: Some(format!("scn:{last}")),
         tables: None,
         limit: Some(TABLES_SHOWN),
     }))?;
-    if let Some(first) = top.uncounted.first() {
+    let uncounted = top.uncounted.first().map(|one| &one.gtid);
+    if let Some(gtid) = uncounted.or(top.other_ddl.as_ref()) {
         bail!(
-            "{} is DDL or a statement-format write, which cannot be abandoned. Apply the missing \
-             transactions with `kingbus replicas catch-up {server} --force`, or add a new stream.",
-            first.gtid
+            "{gtid} is DDL or a statement-format write, which cannot be abandoned. Apply the missing \
+             transactions with `kingbus replicas catch-up {server} --force`, or add a new stream."
         );
     }
     let mut text = format!(
@@ -167,18 +169,24 @@ fn describe(client: &Client, status: &Status, server: &Server, lost: &GtidSet) -
     Ok(text + "Backups that contain them can no longer be restored.\n")
 }
 
-fn first_scn(client: &Client, gtids: &GtidSet) -> Result<Scn> {
-    let mut firsts = Vec::from_iter(gtids.ranges().map(|(tsid, gno, _)| Gtid { tsid, gno }));
-    firsts.dedup_by_key(|gtid| gtid.tsid);
-    let mut first = Scn(u64::MAX);
-    for gtid in firsts {
-        let wanted = Wanted {
-            gtid: Some(gtid.to_string()),
-            ..Wanted::default()
-        };
-        first = first.min(client.get(&endpoints::TRANSACTION.query(&wanted))?.scn);
+/// Returns the first and the last of these transactions. Later ones may be the new source's.
+fn scn_range(client: &Client, gtids: &GtidSet) -> Result<(Scn, Scn)> {
+    let mut ends = BTreeMap::new();
+    for (tsid, first, last) in gtids.ranges() {
+        ends.entry(tsid).or_insert([first, last])[1] = last;
     }
-    Ok(first)
+    let mut range = (Scn(u64::MAX), Scn(0));
+    for (tsid, numbers) in ends {
+        for gno in numbers {
+            let wanted = Wanted {
+                gtid: Some(Gtid { tsid, gno }.to_string()),
+                ..Wanted::default()
+            };
+            let scn = client.get(&endpoints::TRANSACTION.query(&wanted))?.scn;
+            range = (range.0.min(scn), range.1.max(scn));
+        }
+    }
+    Ok(range)
 }
 
 fn save(client: &Client, server: &Server, lost: &GtidSet) -> Result<PathBuf> {
