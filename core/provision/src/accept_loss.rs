@@ -143,6 +143,32 @@ impl Loss {
     }
 }
 
+/// Fails if a server has empty transactions in place of any that a promoted server was missing. By its GTIDs,
+/// it would look up to date. `read` is as for [`Loss::find_empty`].
+pub fn refuse_empty<W: World, E: From<Error>>(
+    world: &mut W,
+    server: &Server,
+    promoted_without: &GtidSet,
+    read: impl FnOnce(&W, &Salvage) -> Result<GtidSet, E>,
+) -> Result<(), E> {
+    if promoted_without.is_empty() {
+        return Ok(());
+    }
+    let seen = on(world, server).observe().map_err(Error::from)?;
+    let logged = promoted_without
+        .intersection(&seen.executed)
+        .minus(&seen.purged);
+    if logged.is_empty() || seen.is_mariadb() {
+        return Ok(());
+    }
+    let salvage = read_back(world, server, logged)?;
+    let empty = read(world, &salvage)?;
+    if empty.is_empty() {
+        return Ok(());
+    }
+    Err(Problem::HasEmpty(gtids(&empty)).of(server).into())
+}
+
 fn objection(cluster: &Cluster, seen: &Observation) -> Option<&'static str> {
     let missing = cluster
         .stored

@@ -338,6 +338,11 @@ pub enum Problem {
          `kingbus replicas attach`."
     )]
     NotEmptied(String),
+    #[error(
+        "has empty transactions in place of {0}, so it cannot get their rows. Run `kingbus source \
+         accept-loss` for the promoted server."
+    )]
+    HasEmpty(String),
     #[error("cannot become the source this way: {0}.")]
     NoLossToAccept(String),
 }

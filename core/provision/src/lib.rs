@@ -31,7 +31,7 @@ mod settings;
 mod waits;
 mod world;
 
-pub use self::accept_loss::Loss;
+pub use self::accept_loss::{Loss, refuse_empty};
 pub use self::attach::Attach;
 pub use self::catch_up::CatchUp;
 pub use self::channel::{Ca, ChannelSettings};

@@ -232,6 +232,11 @@ fn empty_transactions_and_a_former_source(version: Version, flags: &[&str]) {
         .chain(by_hand.iter().map(String::as_str));
     set.servers[1].run(&Vec::from_iter(statements));
     wait_same_executed(&set.servers[1], &set.servers[2]);
+    for at in [1, 2] {
+        operator
+            .run(&format!("replicas catch-up {} --force", set.address(at)))
+            .expect(1, &format!("empty transactions in place of {first},"));
+    }
     let result = operator.run(&format!(
         "source accept-loss {} --yes --json",
         set.address(1)

@@ -63,9 +63,7 @@ impl AcceptLossArgs {
         let status = fetch_status(&client)?.status;
         let recorded = status.promoted_without.get(&server.to_string());
         let loss = Loss::of(&mut world, &server, &recorded.cloned().unwrap_or_default())?;
-        let empty = loss.find_empty(&mut world, |world, wanted| {
-            salvage::read(&world.connections, &server, wanted, &mut |_| Ok(())).map(|read| read.1)
-        })?;
+        let empty = loss.find_empty(&mut world, salvage::read_empty)?;
         let lost = loss.to_abandon(&empty)?;
         let mut file = None;
         if lost.is_empty() {

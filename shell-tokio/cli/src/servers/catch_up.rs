@@ -7,16 +7,17 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use clap::Args;
 use kingbus_api::input::duration;
+use kingbus_api::status::Status;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::failover_state::Server;
-use kingbus_provision::CatchUp;
+use kingbus_provision::{CatchUp, refuse_empty};
 use serde_json::json;
 
 use super::connections::Connections;
 use super::login_args::LoginArgs;
 use super::provision_world::ProvisionWorld;
 use super::replicas::{ReplicationArgs, node_address};
-use super::server;
+use super::{salvage, server};
 use crate::client::Client;
 use crate::client::node_args::NodeArgs;
 use crate::client::polling::Poll;
@@ -62,8 +63,14 @@ impl CatchUpArgs {
         // Any prompt for a password has ended.
         stop_on_signal(UNFINISHED);
         stop_after(Duration::from_millis(timeout_ms), UNFINISHED);
+        let status = current_status(&client)?;
+        let mut promoted_without = GtidSet::new();
+        for gtids in status.promoted_without.values() {
+            promoted_without.union(gtids);
+        }
+        promoted_without.subtract(&status.abandoned().gtids);
         let catch_up = CatchUp {
-            wanted: stored(&client)?,
+            wanted: status.executed,
             channel,
             nodes: self.nodes,
             is_forced: self.force,
@@ -72,6 +79,7 @@ impl CatchUpArgs {
             let connections = Connections::new(settings.clone())?;
             let mut world = ProvisionWorld::new(connections, Some(client.clone()));
             world.neighbor = Some(server.clone());
+            refuse_empty(&mut world, server, &promoted_without, salvage::read_empty)?;
             Ok(catch_up.run(&mut world, server, &is_stopped)?)
         };
         let results = thread::scope(|scope| {
@@ -86,8 +94,8 @@ impl CatchUpArgs {
     }
 }
 
-/// Returns what the cluster has. The node that is asked may be a follower that lags.
-fn stored(client: &Client) -> Result<GtidSet> {
+/// The node that is asked may be a follower that lags.
+fn current_status(client: &Client) -> Result<Status> {
     let mut status = fetch_status(client)?.status;
     let reports = status.nodes.iter().filter_map(|node| node.report.as_ref());
     let newest = reports.map(|report| report.applied).max().unwrap_or(0);
@@ -102,7 +110,7 @@ fn stored(client: &Client) -> Result<GtidSet> {
         poll.pause();
         status = fetch_status(client)?.status;
     }
-    Ok(status.executed)
+    Ok(status)
 }
 
 fn report(results: &[(&Server, Result<u64>)], wanted: &GtidSet) -> Result<()> {

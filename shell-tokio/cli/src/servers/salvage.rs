@@ -12,6 +12,7 @@ use kingbus_provision::Salvage;
 use tempfile::NamedTempFile;
 
 use super::connections::Connections;
+use super::provision_world::ProvisionWorld;
 use crate::terminal::output::detail;
 
 const TIMEOUT: Duration = Duration::from_secs(600);
@@ -28,8 +29,19 @@ pub(super) fn save(
     })
 }
 
+/// Returns those of the transactions that are empty.
+pub(super) fn read_empty(world: &ProvisionWorld, salvage: &Salvage) -> Result<GtidSet> {
+    Ok(read(
+        &world.connections,
+        &salvage.server,
+        salvage,
+        &mut |_| Ok(()),
+    )?
+    .1)
+}
+
 /// Passes on the bytes of the transactions. Returns their number, and the empty ones.
-pub(super) fn read(
+fn read(
     connections: &Connections,
     server: &Server,
     salvage: &Salvage,
