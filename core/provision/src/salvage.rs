@@ -26,7 +26,7 @@ const DUMP_FLAGS_MARIADB: u16 = 3;
 /// What to read from a server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Salvage {
-    pub(crate) server: Server,
+    pub server: Server,
     /// No earlier file has a wanted transaction.
     pub(crate) first_file: String,
     pub(crate) wanted: Wanted,

@@ -104,11 +104,25 @@ impl ArchiveStatus {
             }
         };
         self.backups = backups.finished().iter().map(describe).collect();
+        if let Some(version) = log.and_then(|log| log.source_version.as_deref()) {
+            self.note_upgrade(contents, version);
+        }
         self.last_drill = backups.last_drill().map(|drill| (&**drill).into());
         self.recovery_window = recovery.window().map(|window| RecoveryWindow {
             from: time(window.from_s),
             to: time(window.to_s),
         });
+    }
+
+    /// Gives a caveat to the backups from before an upgrade of the source.
+    pub fn note_upgrade(&mut self, contents: &Contents, source_version: &str) {
+        for (status, listed) in self.backups.iter_mut().zip(contents.backups().finished()) {
+            if let Some(version) = listed.backup.version_before(source_version) {
+                status.caveat.get_or_insert_with(|| {
+                    format!("a restore needs a server of version {version}, and then an upgrade")
+                });
+            }
+        }
     }
 }
 

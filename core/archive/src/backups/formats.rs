@@ -6,6 +6,7 @@ use std::fmt;
 
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_clone::RecordedClone;
+use kingbus_source::Release;
 use serde::{Deserialize, Serialize};
 
 use crate::{ObjectKind, ObjectName, Part};
@@ -85,6 +86,16 @@ pub enum DrillResult {
 }
 
 impl Backup {
+    /// Returns the version of its server, if that is of an earlier series than the source.
+    pub fn version_before(&self, source_version: &str) -> Option<&str> {
+        let series = |version: &str| {
+            let Release([major, minor, _]) = Release::of(version);
+            (major, minor)
+        };
+        let own = self.server_version.as_deref();
+        own.filter(|own| series(own) < series(source_version))
+    }
+
     /// Returns the size of the tool's output.
     pub fn bytes(&self) -> u64 {
         self.pieces.last().map_or(0, |last| last.end)

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use kingbus_api::alert::Kind;
 use kingbus_api::answers::{ArchiveState, UsableBackups};
 use kingbus_binlog::gtid::GtidSet;
-use kingbus_source::Release;
 
 use super::{Backup, BackupWarning, Backups, DrillVerdict, ListedBackup};
 use crate::{Contents, Corruption, LogState, Manifest, ObjectKind, ObjectName};
@@ -343,14 +342,9 @@ impl<'a> Recovery<'a> {
 
     /// Describes an upgrade of the source that every restore would have to repeat halfway.
     fn upgrade(&self) -> Option<String> {
-        let series = |version: &str| {
-            let Release([major, minor, _]) = Release::of(version);
-            (major, minor)
-        };
         let source = self.log?.source_version.as_deref()?;
         let newest = &self.usable().next_back()?.backup;
-        let version = newest.server_version.as_deref()?;
-        (series(version) < series(source)).then(|| {
+        newest.version_before(source).map(|version| {
             format!(
                 "The newest backup, {}, is from version {version}, and the source runs {source}. A restore \
                  needs both versions, and a drill is not possible.",

@@ -345,7 +345,10 @@ fn report(drill: &Drill, verdict: DrillVerdict, is_recorded: bool) -> Result<()>
     match verdict {
         DrillVerdict::Passed | DrillVerdict::Partial => Ok(()),
         DrillVerdict::Different => bail!("After a restore of {backup}, {detail}."),
-        DrillVerdict::Unfinished | DrillVerdict::RestoreFailed => {
+        DrillVerdict::RestoreFailed => {
+            Err(Incomplete(format!("{backup} could not be restored: {detail}")).into())
+        }
+        DrillVerdict::Unfinished => {
             Err(Incomplete(format!("{backup} was not checked: {detail}")).into())
         }
     }

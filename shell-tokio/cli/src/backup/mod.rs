@@ -101,12 +101,14 @@ fn list_all(bucket: &Bucket) -> Result<Contents> {
 
 fn list(location: &LocationArgs) -> Result<()> {
     let contents = list_all(&block_on(location.open())?)?;
+    let node = location.local_status();
     // The archive shows an abandonment only once it has the markers.
-    let node = location
-        .local_status()
-        .filter(|node| !node.abandonments.is_empty());
+    let abandoning = node.as_ref().filter(|node| !node.abandonments.is_empty());
     let mut status = ArchiveStatus::default();
-    status.add_backups(&contents, node.as_ref().map(LogState::from).as_ref());
+    status.add_backups(&contents, abandoning.map(LogState::from).as_ref());
+    if let Some(version) = node.and_then(|node| node.source.version) {
+        status.note_upgrade(&contents, &version);
+    }
     for listed in contents.backups().unfinished() {
         note(&format!(
             "{} is still running, or was interrupted.",
@@ -146,6 +148,7 @@ fn row(backup: BackupStatus) -> [String; 7] {
         .drill
         .as_ref()
         .is_some_and(|drill| drill.result == "different");
+    let has_failed = (backup.drill.as_ref()).is_some_and(|drill| drill.restore_seconds.is_none());
     [
         backup.name,
         format!("{:.19}Z", backup.taken),
@@ -154,12 +157,18 @@ fn row(backup: BackupStatus) -> [String; 7] {
         units::bytes(backup.stored_bytes),
         backup
             .drill
-            .map_or("-".to_owned(), |drill| drill.result.replace('_', " ")),
+            .map_or("-".to_owned(), |drill| match drill.restore_seconds {
+                Some(_) => drill.result.replace('_', " "),
+                None => "restore failed".to_owned(),
+            }),
         match (backup.problem, backup.inexact, backup.caveat) {
             (Some(problem), ..) => format!("unusable: {problem}"),
             (None, Some(values), _) => format!("inexact: it has changed {values}"),
             (None, None, Some(caveat)) => format!("usable, but {caveat}"),
             (None, None, None) if differs => "usable, but its rows differ".to_owned(),
+            (None, None, None) if has_failed => {
+                "doubtful: its last drill did not restore it".to_owned()
+            }
             (None, None, None) => "usable".to_owned(),
         },
     ]
