@@ -332,6 +332,7 @@ fn invalid_section_is_refused_with_its_key() {
             "free: a settings file takes no percentages",
         ),
         ("[retention]\nage = '0'", "age: "),
+        ("[retention]\nage = ''", "age: is empty"),
         ("[row_index]\ntables = ''", "tables: missing"),
     ] {
         let problems = stream.plan(&request(text)).problems;

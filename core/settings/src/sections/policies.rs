@@ -74,6 +74,11 @@ pub(super) fn resolve_retention(edit: &Edit<'_>) -> Result<Resolved, InvalidValu
             key,
             "a settings file takes no percentages. Give a size, such as 50GB",
         )),
+        // A template's unset variable must not lift a limit.
+        None if edit.given.get(key).is_some_and(|value| value == "") => Err(InvalidValue::of(
+            key,
+            "is empty. Give a limit, or \"unlimited\"",
+        )),
         text => Ok(text),
     };
     let change = LimitsChange {
