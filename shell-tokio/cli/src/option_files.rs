@@ -7,6 +7,7 @@ use kingbus_platform::config::user_input;
 use kingbus_platform::secret::Secret;
 
 use super::terminal::tty::{Terminal, handle_interrupt};
+use super::terminal::warning::{Warning, warn};
 
 /// Reads a secret from a file or an environment variable.
 pub(crate) fn secret(file: Option<&PathBuf>, option: &str, name: &str) -> Result<Option<Secret>> {
@@ -15,7 +16,17 @@ pub(crate) fn secret(file: Option<&PathBuf>, option: &str, name: &str) -> Result
         None => variable(name),
         Some(file) => Some(text_of(file, option)?),
     };
-    Ok(text.map(|text| Secret::new(user_input::secret(&text))))
+    let secret = text.map(|text| Secret::new(user_input::secret(&text)));
+    if secret
+        .as_ref()
+        .is_some_and(|secret| secret.reveal().trim() != secret.reveal())
+    {
+        let origin = if file.is_some() { option } else { name };
+        warn(Warning::Advice(format!(
+            "{origin} has leading or trailing whitespace, which is treated as part of the value."
+        )));
+    }
+    Ok(secret)
 }
 
 /// Finds an account's password: in the file of an option, in the first of these variables that is set, in

@@ -284,9 +284,21 @@ impl Checker<'_> {
         }
         if series(&seen.version) != series(&source.version) {
             let consequence = if series(&seen.version) > series(&source.version) {
-                "After its promotion, no server of the older series can replicate."
+                let older = self.topology.servers.iter().filter(|(_, watch)| {
+                    (watch.current())
+                        .is_some_and(|other| series(&other.version) < series(&seen.version))
+                });
+                let names = Vec::from_iter(older.map(|(server, _)| server.to_string()));
+                let names = if names.is_empty() {
+                    "the source".to_owned()
+                } else {
+                    names.join(", ")
+                };
+                format!(
+                    "After its promotion, these cannot replicate until they are upgraded: {names}."
+                )
             } else {
-                "Replication to an older series is not supported. Upgrade it."
+                "Replication to an older series is not supported. Upgrade it.".to_owned()
             };
             let text = format!(
                 "Runs {}, and the source {}. {consequence}",

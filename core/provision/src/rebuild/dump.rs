@@ -41,7 +41,8 @@ pub(super) fn plan(
     let (own, other) = (series(seen.release()), series(donor.seen.release()));
     if own != other {
         return Err(recipient.problem(Problem::CannotDump(format!(
-            "it runs {own} and the donor {other}, whose accounts are stored differently"
+            "it runs {own} and the donor {other}, whose accounts are stored differently. Rebuild it \
+             with the donor's version, and upgrade it in place afterwards"
         ))));
     }
     let dump = Dump::plan(

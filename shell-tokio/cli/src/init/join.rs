@@ -136,7 +136,7 @@ pub(super) fn run(
     if !needed.is_empty() {
         let _ = writeln!(
             text,
-            "Each host also needs its own {}.\n",
+            "Each host also needs the files for {}. An archive key must be the same on all of them.\n",
             needed.join(", ")
         );
     }

@@ -14,7 +14,8 @@ pub(crate) struct ConfirmArgs {
     #[arg(long)]
     dry_run: bool,
     /// Do not ask for confirmation. Without a terminal, this is implied except for `streams remove`,
-    /// `replicas rebuild`, `source accept-loss`, `upgrade finalize` and some changes of `settings apply`
+    /// `replicas rebuild`, `source accept-loss`, `undo --apply`, `upgrade finalize`, removing the last usable
+    /// backup, and some changes of `settings apply`
     #[arg(long, short)]
     yes: bool,
 }
