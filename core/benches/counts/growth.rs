@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use kingbus_archive::{ListingCache, Manifest, ManifestRead, Object};
+use kingbus_archive::{BackupPolicy, ListingCache, Manifest, ManifestRead, Object, Recovery};
+use kingbus_base::version::Version;
 use kingbus_binlog::Flavor;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_binlog::scn::Scn;
-use kingbus_schema::{History, Statement};
+use kingbus_schema::{EncodedTables, History, Statement};
 
 use crate::count;
 use crate::gtids::{SOURCES, executed, tsid};
@@ -17,13 +18,20 @@ const TIMES: u64 = 10;
 pub(crate) fn cases() {
     for size in [200, 2_000] {
         archived_file(size);
+        expiry(size);
         ddl(size);
+        upload(size);
     }
 }
 
-fn archived_file(files: u64) {
+fn archive(files: u64) -> ListingCache {
     let mut cache = ListingCache::default();
     (1..=files).for_each(|number| add_file(&mut cache, number));
+    cache
+}
+
+fn archived_file(files: u64) {
+    let mut cache = archive(files);
     cache.contents(BTreeSet::new());
     count(
         &format!("archive: evaluate a file after {files}"),
@@ -32,6 +40,24 @@ fn archived_file(files: u64) {
             for number in files + 1..=files + TIMES {
                 add_file(&mut cache, number);
                 assert!(cache.contents(BTreeSet::new()).problems(None).is_empty());
+            }
+        },
+    );
+}
+
+/// Each round and each status asks this.
+fn expiry(files: u64) {
+    let contents = archive(files).contents(BTreeSet::new());
+    let policy = BackupPolicy {
+        keep_s: Some(86_400),
+        ..BackupPolicy::default()
+    };
+    count(
+        &format!("archive: check the expiry of {files} files"),
+        TIMES,
+        || {
+            for _ in 0..TIMES {
+                assert!(Recovery::new(&contents, None).alerts(policy, 0).is_empty());
             }
         },
     );
@@ -53,8 +79,7 @@ fn add_file(cache: &mut ListingCache, number: u64) {
     cache.set_read(file.object(), ManifestRead::Valid(Arc::new(file)));
 }
 
-/// A stream holds the history from before each statement.
-fn ddl(tables: u64) {
+fn history(tables: u64) -> History {
     let table = |n| {
         (
             ("d".to_owned(), format!("t{n}")),
@@ -69,6 +94,32 @@ fn ddl(tables: u64) {
         &Vec::from_iter((0..tables).map(table)),
     );
     history.forget_before(1);
+    history
+}
+
+/// Each upload stores the history.
+fn upload(tables: u64) {
+    let history = history(tables);
+    let mut encoded = EncodedTables::default();
+    history.encode_reusing(Version::LAST, &mut encoded);
+    count(
+        &format!("schema: encode {tables} unchanged tables"),
+        TIMES,
+        || {
+            for _ in 0..TIMES {
+                assert!(
+                    history
+                        .encode_reusing(Version::LAST, &mut encoded)
+                        .is_some()
+                );
+            }
+        },
+    );
+}
+
+/// A stream holds the history from before each statement.
+fn ddl(tables: u64) {
+    let mut history = history(tables);
     count(
         &format!("schema: rename one of {tables} tables"),
         TIMES,

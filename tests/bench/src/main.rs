@@ -75,7 +75,7 @@ struct Arguments {
     /// cdc-schema),
     /// application (or application-local, application-distant),
     /// switchover, backup (or backup-few, backup-many), compare,
-    /// growth (or growth-files, growth-tables, growth-rows),
+    /// growth (or growth-files, growth-tables, growth-mariadb, growth-rows),
     /// streams (or streams-many, streams-backlogs, streams-threads),
     /// simulator or hour, which runs only when it is named;
     /// with --against turn, or of it turn-latency, turn-idle, turn-drain, turn-fanout (each -small or
@@ -107,7 +107,7 @@ struct Arguments {
 }
 
 /// The benchmark parts, in execution order.
-const PARTS: [&str; 57] = [
+const PARTS: [&str; 58] = [
     "limits",
     "small",
     "large",
@@ -143,6 +143,7 @@ const PARTS: [&str; 57] = [
     "backup-many",
     "growth-files",
     "growth-tables",
+    "growth-mariadb",
     "growth-rows",
     "scrub-writes",
     "scrub-small",
@@ -313,6 +314,7 @@ fn run(part: &str, arguments: &Arguments, figures: &mut Results) {
         "backup-many" => backup::run(arguments, "many", figures),
         "growth-files" => growth::files::run(arguments, figures),
         "growth-tables" => growth::tables::tenants(arguments, figures),
+        "growth-mariadb" => growth::tables::mariadb_tenants(arguments, figures),
         "growth-rows" => growth::tables::rows(arguments, figures),
         "scrub-writes" => scrub::writes(arguments, figures),
         "scrub-small" => scrub::reads(arguments, figures, Size::Small),

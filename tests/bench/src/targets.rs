@@ -115,7 +115,7 @@ impl Measured<'_> {
         for (name, wanted) in [
             ("growth_files_100000_node_mib", 150.0),
             ("growth_tables_50000_node_mib", 300.0),
-            ("growth_tables_50000_undo_server_ms", 120_000.0),
+            ("growth_mariadb_50000_undo_server_ms", 120_000.0),
             ("growth_rows_200000_undo_ratio", 4.0),
         ] {
             self.at_most(name, self.median(name), Some(wanted));

@@ -84,6 +84,17 @@ fn measure(old: &mut Installation<'_>, directory: &Path, mut files: u64) {
     old.measure_command("find", 20, &["find", "latest"]);
     old.measure_command("events", 20, &["events"]);
     old.measure_command("top", 20, &["top", "--since=latest"]);
+    old.measure_command("restore_point", 5, &["restore-point", "latest"]);
+    old.measure_command(
+        "find_text",
+        5,
+        &["find", "--text=CREATE TABLE", "--limit=1"],
+    );
+    let copies = format!("--output-dir={}", old.scratch.directory("dump").display());
+    let newest = format!("--since=binlog.{:06}", files_before + 20);
+    old.measure_command("dump", 5, &["dump", &newest, &copies]);
+    old.measure_command("verify", 1, &["verify", "--archive=false"]);
+    old.measure_command("changes", 5, &["changes", "--until=latest"]);
     old.measure("web_ui", 20, |old| {
         for path in [
             "/v1/status",
@@ -114,6 +125,11 @@ fn measure(old: &mut Installation<'_>, directory: &Path, mut files: u64) {
     let url = format!("--url={}", directory.display());
     old.measure_command("archive_list", 1, &["archive", "list", &url]);
     old.measure_command("backups", 1, &["backups", "list", &url]);
+    let before = format!(
+        "--before=binlog.{:06}",
+        files_before - files_before / STORED_ONE_IN + 10
+    );
+    old.measure_command("purge", 1, &["purge", &before, "--yes"]);
 }
 
 fn gtids_before(file: u64) -> String {

@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use kingbus_harness::cdc::{create_accounts, set_query_server};
 use kingbus_harness::kingbus::Cluster;
 use kingbus_harness::matrix::Versions;
 use kingbus_harness::mysqld::Version;
@@ -20,11 +21,7 @@ pub(crate) fn tenants(arguments: &Arguments, figures: &mut Results) {
         let scratch = Scratch::new("growth-tables");
         let mut wide = install(&scratch, Version::V5_7, format!("tables_{tables}"), figures);
         let tenants = tables / TENANT_TABLES;
-        let mut session = wide.source.connect();
-        session.query_drop("SET sql_log_bin = 0").expect("set");
-        for tenant in 0..tenants {
-            session.query_drop(tenant_ddl(tenant)).expect("created");
-        }
+        add_tenants(&wide, tenants);
         wide.measure_command("snapshot", 1, &["schema", "snapshot"]);
         measure_ddl(&mut wide);
         let mut file = 0;
@@ -35,13 +32,20 @@ pub(crate) fn tenants(arguments: &Arguments, figures: &mut Results) {
         });
         wide.measure_command("history", 5, &["history", "tenant_0.work_1", "1"]);
         wide.measure_command("schema", 5, &["schema", "show"]);
-
-        let updates =
-            (0..tenants).map(|tenant| format!("UPDATE tenant_{tenant}.orders SET state = 2;"));
-        measure_undo(
-            &mut wide,
-            &format!("BEGIN; {} COMMIT", String::from_iter(updates)),
-        );
+        wide.measure_command("top", 5, &["top", "--since=earliest"]);
+        wide.measure("doctor", 1, |wide| {
+            drop(wide.cluster.nodes[0].command(&["doctor"], None))
+        });
+        create_accounts(&wide.source);
+        set_query_server(&wide.cluster.nodes[0], &["--source"]);
+        let one_table = [
+            "changes",
+            "--snapshot",
+            "--tables=tenant_0.orders",
+            "--until=latest",
+        ];
+        wide.measure_command("table_snapshot", 5, &one_table);
+        measure_tenants_undo(&mut wide, tenants);
 
         // The same data under another UUID is what a promoted replica has.
         wide.source.stop();
@@ -58,6 +62,19 @@ pub(crate) fn tenants(arguments: &Arguments, figures: &mut Results) {
             node.wait_output(&["status"], "unknown: 0");
         });
         wide.measure_node_memory();
+    }
+}
+
+/// MariaDB takes even longer to search for foreign keys.
+pub(crate) fn mariadb_tenants(arguments: &Arguments, figures: &mut Results) {
+    for tables in sizes(arguments, 5_000) {
+        let scratch = Scratch::new("growth-mariadb");
+        let name = format!("mariadb_{tables}");
+        let mut wide = install(&scratch, Version::Maria11_8, name, figures);
+        wide.source.run(&["INSTALL SONAME 'ha_blackhole'"]);
+        add_tenants(&wide, tables / TENANT_TABLES);
+        wide.measure_command("snapshot", 1, &["schema", "snapshot"]);
+        measure_tenants_undo(&mut wide, tables / TENANT_TABLES);
     }
 }
 
@@ -107,6 +124,14 @@ fn install<'a>(
     }
 }
 
+fn add_tenants(wide: &Installation<'_>, tenants: u64) {
+    let mut session = wide.source.connect();
+    session.query_drop("SET sql_log_bin = 0").expect("set");
+    for tenant in 0..tenants {
+        session.query_drop(tenant_ddl(tenant)).expect("created");
+    }
+}
+
 /// The tables have 20 columns on average. All but one are `BLACKHOLE` tables, which are quick to create.
 fn tenant_ddl(tenant: u64) -> String {
     let mut sql = format!(
@@ -141,15 +166,23 @@ fn measure_ddl(wide: &mut Installation<'_>) {
     stream.kill();
 }
 
+fn measure_tenants_undo(wide: &mut Installation<'_>, tenants: u64) {
+    let updates =
+        (0..tenants).map(|tenant| format!("UPDATE tenant_{tenant}.orders SET state = 2;"));
+    measure_undo(
+        wide,
+        &format!("BEGIN; {} COMMIT", String::from_iter(updates)),
+    );
+}
+
 /// Returns the server's CPU time for the undo, as a multiple of that for the mistake.
 fn measure_undo(installation: &mut Installation<'_>, mistake: &str) -> f64 {
-    let before = installation.source.executed();
     let cpu = installation.measure("mistake", 1, |this| {
         this.source.run(&[mistake]);
         this.catch_up();
     });
-    let subtract = format!("SELECT GTID_SUBTRACT(@@GLOBAL.gtid_executed, '{before}')");
-    let gtid: String = installation.source.row(&subtract).expect("a row");
+    let node = &installation.cluster.nodes[0];
+    let scn = format!("scn:{}", node.status().expect("a status")["scn"]);
     let host = format!("--host=127.0.0.1:{}", installation.source.port());
     let state = format!(
         "--state-file={}/undo",
@@ -157,7 +190,7 @@ fn measure_undo(installation: &mut Installation<'_>, mistake: &str) -> f64 {
     );
     let arguments = [
         "undo",
-        &gtid,
+        &scn,
         "--apply",
         "--yes",
         "--user=root",
