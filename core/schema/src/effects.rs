@@ -115,10 +115,11 @@ impl Ddl<'_> {
     }
 
     /// Whether the schema history has to follow the statement. MariaDB can choose another key when it
-    /// drops a partition.
+    /// drops a partition, and an exchange moves rows that may be hidden.
     pub fn affects_schema(&self, flavor: Flavor) -> bool {
         match self {
             Ddl::Rows(DdlKind::DropPartition, _) => flavor.is_mariadb(),
+            Ddl::Rows(DdlKind::ExchangePartition, _) => true,
             _ => !matches!(self, Ddl::Other | Ddl::Rows(..) | Ddl::Repair(_)),
         }
     }

@@ -8,7 +8,7 @@ use kingbus_base::sql::Token;
 use serde::{Deserialize, Serialize};
 
 use super::cursor::Cursor;
-use super::{Ddl, Name, fold_case};
+use super::{Ddl, DdlKind, Name, fold_case};
 
 /// Beyond this, the oldest tenth is forgotten, copies first.
 pub(crate) const ORIGINS_MAX: usize = 4_000_000;
@@ -34,7 +34,7 @@ pub(crate) struct Lineage(SharedMap<(Name, Origin), u64>);
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Origin {
-    /// The table was created `LIKE` this one, or a tool fills it from there.
+    /// The table was created `LIKE` this one, a tool fills it from there, or they have exchanged a partition.
     Copy(Name),
     /// A column is generated from another, or has it in its default. Both are in lower case.
     Input { column: String, input: String },
@@ -52,6 +52,17 @@ impl Lineage {
                 self.add(number, table, Origin::Copy(original.clone()));
             }
             Ddl::CopyTrigger { table, copy } => self.add(number, copy, Origin::Copy(table.clone())),
+            Ddl::Rows(DdlKind::ExchangePartition, tables) => {
+                let [a, b] = &tables[..] else { return };
+                // A table that was made like the other is there to stage or archive its rows.
+                let is_like =
+                    |copy, of: &Name| self.since(copy, Origin::Copy(of.clone())).is_some();
+                for (table, other, is_wanted) in [(a, b, !is_like(b, a)), (b, a, !is_like(a, b))] {
+                    if is_wanted {
+                        self.add(number, table, Origin::Copy(other.clone()));
+                    }
+                }
+            }
             Ddl::Create { table, body, .. } => self.add_columns(number, table, *body),
             Ddl::Alter { table, clauses, .. } => {
                 for column in clauses.list().flat_map(defined_columns) {
@@ -132,6 +143,14 @@ impl Lineage {
         let Some(column) = at.unqualified().map(fold_case) else {
             return;
         };
+        // `CREATE TABLE ... SELECT` names a column after its expression.
+        if column.contains(['(', '+', '*', '/', '|', '>']) {
+            let words = column.split(|c: char| !c.is_alphanumeric() && !"_$".contains(c));
+            for input in words.filter(|word| !word.is_empty()).map(str::to_owned) {
+                let column = column.clone();
+                self.add(number, table, Origin::Input { column, input });
+            }
+        }
         while !at.0.is_empty() {
             if !at.take_any(&["AS", "DEFAULT"]) {
                 at.pass();

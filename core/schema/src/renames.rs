@@ -171,11 +171,8 @@ impl Renames {
         number: u64,
     ) -> impl Iterator<Item = (&'a Name, u64)> + use<'a> {
         let renamed = self
-            .of(table)
-            .filter_map(move |(rename, from)| match rename {
-                Rename::Table { old } if from <= number => Some((old, from)),
-                Rename::Table { .. } | Rename::Column { .. } => None,
-            });
+            .renamed_from(table)
+            .filter(move |(_, from)| *from <= number);
         let copied = self
             .lineage
             .of(table, number)
@@ -184,6 +181,17 @@ impl Renames {
                 Origin::Input { .. } => None,
             });
         renamed.chain(copied)
+    }
+
+    /// Returns the names from which a table was renamed, each with the first time.
+    pub fn renamed_from<'a>(
+        &'a self,
+        table: &Name,
+    ) -> impl Iterator<Item = (&'a Name, u64)> + use<'a> {
+        self.of(table).filter_map(|(rename, from)| match rename {
+            Rename::Table { old } => Some((old, from)),
+            Rename::Column { .. } => None,
+        })
     }
 
     pub(crate) fn successors(&self) -> Successors {

@@ -36,19 +36,35 @@ impl Selection {
         let mut pending = vec![table];
         while let Some(name) = pending.pop() {
             for (parent, number) in self.renames.parents(name, self.renamed_until) {
-                // Swapping in a table that was built under an excluded name is a usual migration.
-                let is_cutover = shadow::originals(&parent.1).any(|original| original == name.1);
-                let was_vacated = self.successors_of(name).any(|(_, from)| *from <= number);
-                if is_cutover || was_vacated || !seen.insert(parent) {
+                if shadow::originals(&parent.1).any(|original| original == name.1) {
                     continue;
                 }
-                if self.excludes(&parent.0, &parent.1) {
+                if self.excludes(&parent.0, &parent.1) && !self.is_staging(parent, name, number) {
                     return Some(parent.clone());
                 }
-                pending.push(parent);
+                if seen.insert(parent) {
+                    pending.push(parent);
+                }
             }
         }
         None
+    }
+
+    /// Whether an excluded name has only served to replace `table` in transaction `number`, as in a usual
+    /// migration. An exclusion without wildcards is more likely for a secret, so it needs more evidence.
+    fn is_staging(&self, excluded: &Name, table: &Name, number: u64) -> bool {
+        let was_vacated = |name, by| self.successors_of(name).any(|(_, from)| *from <= by);
+        let mut arrivals = self.renames.renamed_from(excluded);
+        if !was_vacated(table, number) || arrivals.any(|(_, at)| was_vacated(excluded, at)) {
+            return false;
+        }
+        let is_named = (self.excluded.iter())
+            .any(|one| one.literal().is_some() && one.matches(&excluded.0, &excluded.1));
+        let was_renamed = |new, old| self.renames.renamed_from(new).any(|(one, _)| one == old);
+        let mut origins = self.renames.parents(excluded, number);
+        !is_named
+            || origins.any(|(origin, _)| origin == table)
+                && !(was_renamed(excluded, table) && was_renamed(table, excluded))
     }
 
     /// A pattern such as `*_old` is for what migrations leave behind, which was wanted until then. So
@@ -381,6 +397,58 @@ mod tests {
             let rules = selection(tables, "", &history_after(script), u64::MAX);
             assert_eq!(!rules.permits("d", table), is_hidden, "{script}");
         }
+    }
+
+    #[test]
+    fn excluded_table_stays_hidden_when_it_takes_the_place_of_another() {
+        let cutover = "RENAME TABLE cards TO old, orders TO cards";
+        let rollback = format!("{cutover}; RENAME TABLE cards TO orders, old TO cards");
+        let exchange = "ALTER TABLE orders EXCHANGE PARTITION p0 WITH TABLE cards";
+        let made_like_it = "DROP TABLE cards; CREATE TABLE cards LIKE orders";
+        let replace = "RENAME TABLE orders TO x, cards TO orders";
+        for (script, is_hidden) in [
+            (
+                "RENAME TABLE cards TO x, orders TO cards, x TO orders",
+                [true; 2],
+            ),
+            (&rollback, [true; 2]),
+            (
+                "RENAME TABLE cards TO y; RENAME TABLE orders TO x, y TO orders",
+                [true; 2],
+            ),
+            (exchange, [true; 2]),
+            (
+                "ALTER TABLE cards EXCHANGE PARTITION p0 WITH TABLE orders",
+                [true; 2],
+            ),
+            (replace, [true, false]),
+            (
+                "RENAME TABLE orders TO x; CREATE TABLE orders LIKE cards",
+                [true, false],
+            ),
+            (
+                "DROP TABLE cards; RENAME TABLE orders TO cards; RENAME TABLE cards TO orders",
+                [true, false],
+            ),
+            (
+                "DROP TABLE cards; RENAME TABLE orders TO cards; CREATE TABLE orders LIKE cards",
+                [false; 2],
+            ),
+            (&format!("{made_like_it}; {replace}"), [false; 2]),
+            (&format!("{made_like_it}; {exchange}"), [false; 2]),
+        ] {
+            let history = history_after(script);
+            let hides = |tables| !selection(tables, "", &history, u64::MAX).permits("d", "orders");
+            assert_eq!(["!d.cards", "!d.card*"].map(hides), is_hidden, "{script}");
+        }
+    }
+
+    #[test]
+    fn column_that_is_named_after_an_expression_hides_its_inputs() {
+        let history = history_after("CREATE TABLE x (`upper(pan)` TEXT, `pan size` INT) SELECT");
+        let rules = selection("", "d.cards.pan", &history, u64::MAX);
+        assert!(rules.excludes_column("d", "x", "upper(pan)"));
+        assert!(!rules.excludes_column("d", "x", "pan size"));
     }
 
     #[test]
