@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use super::pattern::{parse, split_list};
 use super::{InvalidPattern, Selection, TablePattern, Treatment};
-use crate::{History, Name};
+use crate::history::State;
+use crate::{History, Name, fold_case};
 
 impl Selection {
     /// Returns the exclusions and column rules that name something which has never existed. Those outside of
@@ -124,7 +125,20 @@ impl Selection {
             }
         };
         for (name, columns) in history.tables() {
-            check(name, &columns.unwrap_or_default());
+            // The stored binlog can still have a column that was dropped.
+            let ruled = old
+                .rules_of(name)
+                .filter(|rule| rule.treatment != Treatment::Include);
+            let mut columns = columns.unwrap_or_default();
+            let dropped = Vec::from_iter(ruled.filter_map(|rule| rule.column.literal()).filter(
+                |column| {
+                    !columns.iter().any(|own| fold_case(own) == *column)
+                        && !history.is_unknown(name)
+                        && !history.never_had(name, Some(column))
+                },
+            ));
+            columns.extend(dropped);
+            check(name, &columns);
         }
         let columns = old.columns.iter().map(|rule| match rule.treatment {
             Treatment::Include => (&rule.table, Some("*".to_owned())),
@@ -132,7 +146,10 @@ impl Selection {
         });
         for (tables, column) in columns.chain(old.excluded.iter().map(|tables| (tables, None))) {
             let example = (tables.database.filled("*"), tables.table.filled("*"));
-            if history.is_unknown(&example) {
+            let was_dropped = tables.literal().is_some()
+                && history.now(&example) == State::Absent
+                && !history.never_had(&example, None);
+            if history.is_unknown(&example) || was_dropped {
                 check(&example, column.as_deref().as_slice());
             }
         }
@@ -295,6 +312,26 @@ mod tests {
             "d.t.a=a b...",
         ] {
             assert!(is_valid(masks), "{masks}");
+        }
+    }
+
+    #[test]
+    fn edit_reveals_what_was_dropped_but_may_still_be_in_the_binlog() {
+        for (statement, old, expected) in [
+            ("ALTER TABLE t DROP ssn", select("", "d.t.ssn"), Some("ssn")),
+            ("ALTER TABLE t DROP ssn", select("", "*.*.ssn"), Some("ssn")),
+            ("DROP TABLE t", select("", "d.t.ssn"), Some("ssn")),
+            ("DROP TABLE t", select("!d.t", ""), None),
+        ] {
+            let mut history = history();
+            ddl(&mut history, 12, statement);
+            let revealed = Selection::default().revealed_since(&old, &history);
+            let table = ("d".to_owned(), "t".to_owned());
+            assert_eq!(
+                revealed,
+                [(table, expected.map(str::to_owned))].into(),
+                "{old:?}"
+            );
         }
     }
 

@@ -357,6 +357,7 @@ mod tests {
                 "commas",
             ),
             (&["!a.b.c"], "exclude_columns"),
+            (&["a.*,-a.b", "a.*, ~a.b"], "with !"),
             (&["a.`b"], "not closed"),
             (&["!a.\u{fffd}rds", "!a.\u{1}"], "%25"),
             (&[many.as_str()], "too many"),

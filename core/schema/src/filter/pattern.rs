@@ -137,6 +137,11 @@ pub(super) fn parse(text: &str) -> Result<Pattern<'_>, InvalidPattern> {
             "invalid character in {text:?}. In a URL, write the wildcard as * or %25"
         )));
     }
+    if text.starts_with(['-', '~']) {
+        return Err(InvalidPattern(format!(
+            "{text} excludes nothing. Start an exclusion with !, and put unusual names in backticks"
+        )));
+    }
     let mut chars = text.chars().peekable();
     let is_negated = chars.next_if_eq(&'!').is_some();
     let mut names = Vec::new();
