@@ -202,6 +202,7 @@ async fn admitted(
     if is_open(request.uri().path()) {
         return next.run(request).await;
     }
+    let mut streaming_reader = None;
     let credential = match terms.authorize(&request) {
         _ if open => "no token".to_owned(),
         Ok(Holder::Admin) => {
@@ -216,6 +217,7 @@ async fn admitted(
             request.extensions_mut().insert(reader.tables.clone());
             let name = super::limits::ReaderName(reader.name.clone());
             request.extensions_mut().insert(name);
+            streaming_reader = (request.uri().path().ends_with("/changes")).then(|| reader.clone());
             format!("token '{}'", reader.name)
         }
         Err(denial) => {
@@ -224,7 +226,20 @@ async fn admitted(
         }
     };
     let actor = actor(&request, &credential, arrival);
-    audit::on_behalf_of(Some(actor), next.run(request)).await
+    let response = audit::on_behalf_of(Some(actor), next.run(request)).await;
+    match streaming_reader.filter(|_| response.status().is_success()) {
+        Some(reader) => response
+            .map(|body| super::streaming::abort_when(body, changed(admission.terms, reader))),
+        None => response,
+    }
+}
+
+/// Returns once a reload has changed or removed a reader's token or privileges.
+async fn changed(mut terms: watch::Receiver<Arc<AccessPolicy>>, reader: ChangeReader) {
+    let is_changed = |terms: &Arc<AccessPolicy>| !terms.readers.contains(&reader);
+    if terms.wait_for(is_changed).await.is_err() {
+        std::future::pending().await
+    }
 }
 
 /// Returns the `https://` URL for a request for the web UI's page. API requests are not redirected,

@@ -8,6 +8,7 @@ use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
+use futures_util::TryStreamExt as _;
 use futures_util::stream::try_unfold;
 use serde::Serialize;
 use tokio::sync::mpsc;
@@ -27,6 +28,19 @@ pub(crate) fn streaming_body(buffers: mpsc::Receiver<Option<Bytes>>) -> Body {
             return Err(io::Error::other("the stream ended prematurely"));
         };
         Ok(next.map(|buffer| (buffer, buffers)))
+    }))
+}
+
+/// Returns a body that is aborted as soon as `end` is ready.
+pub(crate) fn abort_when(body: Body, end: impl Future<Output = ()> + Send + 'static) -> Body {
+    let state = (body.into_data_stream(), Box::pin(end));
+    Body::from_stream(try_unfold(state, |(mut data, mut end)| async {
+        let next = tokio::select! {
+            biased;
+            () = &mut end => Err(axum::Error::new("the stream was ended")),
+            next = data.try_next() => next,
+        };
+        next.map(|next| next.map(|buffer| (buffer, (data, end))))
     }))
 }
 
