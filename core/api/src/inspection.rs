@@ -121,6 +121,9 @@ pub struct RowHistory {
     /// Whether the requested start is before the oldest available transaction.
     #[serde(default)]
     pub start_purged: bool,
+    /// A former name of the table in the searched range. The changes under that name are left out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub renamed_from: Option<String>,
     /// Whether the row index was used.
     pub indexed: bool,
     /// The row at the requested time.

@@ -5,6 +5,7 @@
 //! [stored](super::stored).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 
 use kingbus_base::shared::{self, SharedMap};
 use serde::{Deserialize, Serialize};
@@ -184,7 +185,7 @@ impl Renames {
     }
 
     /// Returns the names from which a table was renamed, each with the first time.
-    pub fn renamed_from<'a>(
+    pub(crate) fn renamed_from<'a>(
         &'a self,
         table: &Name,
     ) -> impl Iterator<Item = (&'a Name, u64)> + use<'a> {
@@ -192,6 +193,14 @@ impl Renames {
             Rename::Table { old } => Some((old, from)),
             Rename::Column { .. } => None,
         })
+    }
+
+    /// Returns a name from which one of these transactions has renamed a table, unless it was a shadow table.
+    pub fn renamed_within(&self, table: &Name, numbers: &RangeInclusive<u64>) -> Option<&Name> {
+        let is_wanted = |(old, at): &(&Name, u64)| {
+            numbers.contains(at) && shadow::originals(&old.1).next().is_none()
+        };
+        self.renamed_from(table).find(is_wanted).map(|(old, _)| old)
     }
 
     pub(crate) fn successors(&self) -> Successors {
@@ -415,6 +424,20 @@ mod tests {
 
     use crate::Selection;
     use crate::merge::tests::{ddl, read, tracked};
+
+    #[test]
+    fn former_name_is_reported_for_its_range_unless_it_is_a_shadow_table() {
+        let mut history = tracked(&[("t", "id INT"), ("_t_gho", "id INT")]);
+        ddl(&mut history, 12, "RENAME TABLE t TO _t_del, _t_gho TO t");
+        ddl(&mut history, 13, "RENAME TABLE t TO u");
+        ddl(&mut history, 15, "RENAME TABLE u TO t");
+        let table = ("d".to_owned(), "t".to_owned());
+        let former = |numbers| Some(&*history.renames().renamed_within(&table, &numbers)?.1);
+        assert_eq!(
+            [1..=12, 1..=15, 16..=20].map(former),
+            [None, Some("u"), None]
+        );
+    }
 
     #[test]
     fn hidden_column_stays_hidden_through_a_failover_a_read_a_purge_and_a_restart() {

@@ -143,6 +143,10 @@ fn doubt(history: &RowHistory, has_end: bool) -> Option<String> {
     }
     match &history.as_of {
         None if history.start_purged => Some(START_PURGED.to_owned()),
+        None if let Some(name) = history.renamed_from.as_deref().map(printable) => Some(format!(
+            "The table was renamed from {name}, and the changes under that name are not shown. Run this \
+             command for {name} too."
+        )),
         Some(state) if state.uncertain => Some(
             "The row may have differed, because of DDL, a statement-format write, a partial row image or an \
              unlogged cascade."

@@ -161,7 +161,9 @@ pub(crate) async fn history(
         let known = port.tables(filter, privileges).await.unwrap_or_default();
         state.uncertain |= known.iter().any(|table| table.unlogged_cascades);
     }
+    let renamed_from = schema.renames().renamed_within(&name, &wanted);
     Ok(Json(RowHistory {
+        renamed_from: renamed_from.map(|(database, table)| format!("{database}.{table}")),
         indexed,
         stale,
         start_purged,
