@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use kingbus_base::types::Coordinate;
 use kingbus_base::version::Version;
-use kingbus_binlog::gtid::GtidSet;
+use kingbus_binlog::gtid::{GtidSet, Uuid};
 use kingbus_binlog::scn::Scn;
 use serde::{Deserialize, Serialize};
 
@@ -52,6 +52,11 @@ pub struct Status {
     /// Absent if there are none.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub promoted_without: BTreeMap<String, GtidSet>,
+    /// The UUID of each server that is known to differ from the source, by `HOST:PORT`. Absent if there are
+    /// none.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[cfg_attr(feature = "schema", schemars(with = "BTreeMap<String, String>"))]
+    pub differing_servers: BTreeMap<String, Uuid>,
     /// Sequence change number (SCN) of the last transaction.
     #[serde(default)]
     pub scn: Scn,

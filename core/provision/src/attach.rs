@@ -50,16 +50,13 @@ impl Attach {
         self.add_candidate(&target, &mut plan);
         self.enter_service(&target, &mut plan);
         let cluster = world.cluster()?;
+        let is_new = self.as_candidate && !target.is_candidate();
         let is_uncompared =
-            self.as_candidate && !target.is_candidate() && !cluster.abandoned.is_empty();
+            is_new && (!cluster.abandoned.is_empty() || cluster.differs(server, seen));
         let uncompared = is_uncompared.then_some("Run `kingbus replicas compare` for it first.");
         plan.omission = (cluster.known_difference(server).or(uncompared))
             .map(|text| format!("{server} cannot be promoted. {text}"));
-        // A replica of the new source gets the markers even if it has the rows.
-        let is_past_unknown = seen.executed.emptied().intersects(&cluster.abandoned)
-            && !target.is_candidate()
-            && !target.channels().any(|one| target.is_from_cluster(one));
-        if is_past_unknown && plan.omission.is_none() {
+        if !target.is_candidate() && cluster.may_hide_abandoned(seen) && plan.omission.is_none() {
             plan.omission = Some(format!(
                 "kingbus cannot tell whether {server} has the rows of abandoned transactions. Run `kingbus \
                  replicas compare {server}`."

@@ -12,7 +12,7 @@ use crate::clone::describe_donor;
 use crate::dump::{self, Dump, complete_position};
 use crate::error::{Error, Problem};
 use crate::history::{History, gtids};
-use crate::inspection::refuse_node;
+use crate::inspection::{candidate_address, refuse_node};
 use crate::waits::POLL_MS;
 use crate::world::World;
 use crate::{marker, settings};
@@ -31,7 +31,7 @@ pub struct Subject {
     pub logged: GtidSet,
     /// Its backup must have at least these transactions.
     pub gtids: GtidSet,
-    /// Whether its rows are known to differ from the source's.
+    /// Whether its rows may differ from the source's.
     pub differs: bool,
     /// The statements that install its plugins and components.
     pub extensions: BTreeSet<String>,
@@ -71,17 +71,25 @@ impl Subject {
         if !abandoned.is_empty() {
             return Err(Problem::HasAbandoned(gtids(&abandoned)).of(server));
         }
-        let differs = cluster.known_difference(server).is_some() && cluster.source != *server;
-        if differs && !force {
-            let reason =
-                "its rows differ from the source's. Back up another server, or add --force";
-            return Err(Problem::CannotBackUp(reason.to_owned()).of(server));
+        let doubt = if cluster.differs(server, &seen) {
+            Some("its rows differ from the source's. Back up another server")
+        } else if cluster.may_hide_abandoned(&seen) && candidate_address(world, server)?.is_none() {
+            Some(
+                "it may have the rows of abandoned transactions. Back up a candidate or a replica of \
+                 kingbus",
+            )
+        } else {
+            None
+        };
+        let doubt = doubt.filter(|_| cluster.source != *server);
+        if let Some(doubt) = doubt.filter(|_| !force) {
+            return Err(Problem::CannotBackUp(format!("{doubt}, or add --force")).of(server));
         }
         Ok(Subject {
             server: server.clone(),
             gtids: dump::earliest(&seen, &cluster.stored),
             logged,
-            differs,
+            differs: doubt.is_some(),
             extensions: on(world, server).extensions(&seen)?,
             seen,
         })

@@ -93,6 +93,10 @@ impl Job<'_> {
         self.refresh()?;
         self.check_identity()?;
         let abandoned = &self.cluster.abandoned;
+        let applied = self.seen.executed.applied_of(abandoned);
+        if !applied.is_empty() {
+            return Err(Problem::HasAbandoned(gtids(&applied)).of(self.server));
+        }
         if !self.seen.executed.emptied().contains_set(abandoned) {
             return Err(Problem::NotEmptied(gtids(abandoned)).of(self.server));
         }

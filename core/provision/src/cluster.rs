@@ -33,6 +33,10 @@ pub struct Cluster {
     /// Whether the source has `binlog_row_metadata = FULL`, if that is known.
     pub logs_column_names: Option<bool>,
     pub candidates: Vec<CandidateStatus>,
+    /// The servers that a comparison has found to differ, whether or not they are candidates.
+    pub differing: Vec<Uuid>,
+    /// Whether it can record the comparison of a server that is no candidate.
+    pub records_any_comparison: bool,
 }
 
 impl Cluster {
@@ -101,6 +105,23 @@ impl Cluster {
                 .find(|check| check.code == CheckCode::RowsDiffer)?
                 .text,
         )
+    }
+
+    /// Whether a server is known to differ, also under another address.
+    pub(crate) fn differs(&self, server: &Server, seen: &Observation) -> bool {
+        self.known_difference(server).is_some() || self.differing.contains(&seen.uuid)
+    }
+
+    /// Whether a server replicates from the nodes.
+    pub fn feeds(&self, seen: &Observation) -> bool {
+        let mut channels = seen.channels.iter().flatten();
+        channels.any(|channel| self.is_upstream_of(seen, channel))
+    }
+
+    /// Whether a server that is no candidate may have the rows of abandoned transactions. A replica of the
+    /// new source gets the markers even if it does.
+    pub(crate) fn may_hide_abandoned(&self, seen: &Observation) -> bool {
+        seen.executed.emptied().intersects(&self.abandoned) && !self.feeds(seen)
     }
 
     /// Returns the text of a candidate's warning.

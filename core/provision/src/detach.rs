@@ -25,6 +25,11 @@ impl Detach {
         let current = target
             .own_channel()
             .ok_or_else(|| target.problem(Problem::NoChannel))?;
+        // The source's markers would hide that for good.
+        let abandoned = seen.executed.applied_of(&target.cluster.abandoned);
+        if !abandoned.is_empty() {
+            return Err(target.problem(Problem::HasAbandoned(gtids(&abandoned))));
+        }
         let purged = source.purged.minus(&seen.executed);
         if !purged.is_empty() {
             return Err(target.problem(Problem::PurgedBySource(gtids(&purged))));

@@ -1,7 +1,7 @@
 //! Defines the I/O that a procedure asks for.
 
 use kingbus_binlog::Flavor;
-use kingbus_binlog::gtid::GtidSet;
+use kingbus_binlog::gtid::{GtidSet, Uuid};
 use kingbus_log::state::failover_state::Server;
 use kingbus_mysql::Io;
 use kingbus_source::Reply;
@@ -51,7 +51,7 @@ pub enum Task {
     Maintenance(bool),
     AddCandidate,
     /// Clears what a comparison has recorded.
-    ForgetDifferences,
+    ForgetDifferences(Option<Uuid>),
     /// Keeps the cluster from reporting the replica with this server ID as disconnected.
     ForgetReplica(u32),
     /// Writes transactions to a new file, and syncs it.

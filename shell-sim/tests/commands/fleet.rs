@@ -270,6 +270,8 @@ impl Fleet {
             node_count: 1,
             logs_column_names: Some(true),
             candidates: self.candidates.keys().map(candidate).collect(),
+            differing: Vec::new(),
+            records_any_comparison: true,
         }
     }
 

@@ -316,7 +316,7 @@ impl World for ModelWorld {
                 fleet.candidates.entry(server).or_insert(false);
                 Ok(())
             }),
-            Task::ForgetDifferences | Task::ForgetReplica(_) | Task::TryTools(_) => {
+            Task::ForgetDifferences(_) | Task::ForgetReplica(_) | Task::TryTools(_) => {
                 self.request(false, |_| Ok(()))
             }
             Task::Save(salvage) => self.save(salvage),

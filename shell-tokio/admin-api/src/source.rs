@@ -3,7 +3,7 @@
 use std::ops::Not;
 
 use kingbus_api::status::{SourceStatus, Status};
-use kingbus_binlog::gtid::GtidSet;
+use kingbus_binlog::gtid::{GtidSet, Uuid};
 use kingbus_log::state::failover_state::Server;
 use kingbus_platform::config::new_source::NewSource;
 use kingbus_source::trust::Known;
@@ -91,6 +91,14 @@ pub struct NewComparison {
     pub equal: Vec<String>,
     /// Whether all other tables are equal too.
     pub complete: bool,
+    /// The UUID of the server, by which it is recognized at other addresses. Without it, the server must be a
+    /// candidate.
+    #[cfg_attr(feature = "schema", schemars(with = "Option<String>"))]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub server_uuid: Option<Uuid>,
+    /// Whether the server replicates from kingbus.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub attached: bool,
 }
 
 /// Body of `POST /v1/source/accept-loss`.

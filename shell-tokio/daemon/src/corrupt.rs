@@ -121,6 +121,7 @@ fn corrupt_status(node: u64, corruption: &Corruption, text: &str) -> Status {
         purged: Default::default(),
         abandonments: Vec::new(),
         promoted_without: Default::default(),
+        differing_servers: Default::default(),
         scn: Default::default(),
         first_scn: Default::default(),
         first: 0,

@@ -1,7 +1,7 @@
 //! Tests access control for change stream readers, and that stalled readers do not affect others.
 
 use std::fs;
-use std::io::Write;
+use std::io::{Read as _, Write};
 use std::net::TcpStream;
 
 use kingbus_harness::cdc::Stage;
@@ -68,6 +68,21 @@ fn token_of_a_reader_shows_its_tables_and_nothing_else() {
     assert_eq!(ask("GET /v1/changes?tables=shop.secret", "").code, 403);
     assert_eq!(ask("PUT /v1/consumers/cache", r#"{"scn":1}"#).code, 200);
     assert_eq!(ask("DELETE /v1/consumers/archive", "").code, 403);
+
+    let mut stream = TcpStream::connect(("127.0.0.1", node.admin())).expect("it listens");
+    let request =
+        "GET /v1/changes HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer own\r\n\r\n";
+    stream.write_all(request.as_bytes()).expect("sent");
+    let mut status = [0; 12];
+    stream.read_exact(&mut status).expect("a response");
+    assert_eq!(&status, b"HTTP/1.1 200");
+    let narrower = admin.replace("*.*.secret", "*.*.secret,*.*.v");
+    fs::write(node.config(), text.replace("[admin]", &narrower)).expect("written");
+    node.process().hang_up();
+    stream.set_nonblocking(true).expect("it is open");
+    wait::until("the stream is disconnected", || {
+        matches!(stream.read(&mut [0; 4096]), Ok(0)).then_some(())
+    });
 }
 
 #[test]

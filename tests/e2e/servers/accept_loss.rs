@@ -152,6 +152,11 @@ fn slow_replicas_and_consumers_never_get_abandoned_rows() {
     wait_refused(&behind, "kingbus replicas attach");
     let attach = |server| operator.run(&format!("replicas attach {}", address(server)));
     attach(&current).expect(1, "has applied the abandoned");
+    for command in ["detach", "catch-up"] {
+        operator
+            .run(&format!("replicas {command} {}", address(&current)))
+            .expect(1, "has applied the abandoned");
+    }
     attach(&behind).expect(0, "replicates from kingbus");
     operator
         .run(&format!(

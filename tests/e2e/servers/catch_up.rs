@@ -259,9 +259,14 @@ fn slow_server_that_was_promoted_too_early_is_named_and_not_erased() {
     assert_is_not_errant();
     let set_source = format!("source set --host {} --user {REPL}", address(promoted));
     operator.run(&set_source).expect(1, &missing);
+    let (webhook, _) = crate::sinks::webhook::listen(Default::default());
+    operator
+        .run(&format!("sinks add copy --url http://{webhook}/"))
+        .expect(0, "");
     operator.run(&format!("{set_source} --force")).expect(0, "");
     set.wait_source(1);
     set.wait_alert("source-differs", &missing);
+    set.wait_alert("sink-stale", "copy");
     set.wait_cleared(&["promoted-too-early"]);
 }
 

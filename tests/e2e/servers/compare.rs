@@ -3,9 +3,10 @@
 use std::time::{Duration, Instant};
 
 use kingbus_harness::check::wait_same_executed;
-use kingbus_harness::mysqld::Version;
+use kingbus_harness::mysqld::{REPL, Version};
 use kingbus_harness::wait;
 use mysql::prelude::Queryable;
+use serde_json::json;
 
 use super::{pair, tamper};
 
@@ -116,6 +117,52 @@ fn difference_is_named_and_raises_an_alert_until_it_is_gone() {
     replica.run_translated(&["STOP REPLICA SQL_THREAD"]);
     source.run(&["DROP TABLE shop.locking"]);
     compare("--timeout 1s").expect(3, "has applied nothing");
+}
+
+#[test]
+fn slow_server_that_differs_is_not_used_under_any_address_although_it_is_no_candidate() {
+    let (set, mut operator) = pair("compare-other", Version::V8_4);
+    let (replica, address) = (&set.servers[1], set.address(1));
+    let alias = format!("localhost:{}", replica.port());
+    set.succeeds(&["candidates", "remove", &address]);
+    operator.export("KINGBUS_SOURCE_PASSWORD", REPL);
+    let query_server =
+        json!({ "host": "localhost", "port": replica.port(), "user": "root", "password": "" });
+    let node = &set.cluster.nodes[0];
+    let response = node.call("PUT", "/v1/query-server", &query_server.to_string());
+    assert_eq!(response.code, 200, "{}", response.body);
+    let snapshot = || operator.run("changes --tables shop.items --snapshot --until latest");
+    snapshot().expect(0, "milk");
+
+    tamper(
+        replica,
+        &["UPDATE shop.items SET name = 'sour' WHERE id = 2"],
+    );
+    operator
+        .run(&format!("replicas compare {address}"))
+        .expect(1, "id=2");
+    snapshot().expect(1, "differs from the source in shop.items");
+    wait::until("the query server is unhealthy", || {
+        operator
+            .run("query-server show")
+            .output
+            .contains("differs")
+            .then_some(())
+    });
+    operator
+        .run(&format!("replicas attach {alias} --candidate"))
+        .expect(3, "cannot be promoted");
+    set.wait_alert("candidate-differs", "shop.items");
+    set.succeeds(&["candidates", "remove", &alias]);
+
+    tamper(
+        replica,
+        &["UPDATE shop.items SET name = 'milk' WHERE id = 2"],
+    );
+    operator
+        .run(&format!("replicas compare {address}"))
+        .expect(0, "matches");
+    snapshot().expect(0, "milk");
 }
 
 #[test]

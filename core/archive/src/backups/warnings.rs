@@ -75,7 +75,7 @@ impl fmt::Display for Caveat {
             Caveat::ServerDiffers(server) => {
                 write!(
                     f,
-                    "the rows of {server} were known to differ from the source's"
+                    "the rows of {server} were known or suspected to differ from the source's"
                 )
             }
             Caveat::OtherEngine(table) => write!(f, "a clone leaves {table} empty"),

@@ -27,6 +27,16 @@ impl Applied {
         Abandoned::new(&self.catalog.safeguards.abandonments, &self.executed)
     }
 
+    /// An operator forces a source that has applied stored transactions after its own, or not at all. The
+    /// sinks get them in the stored order, which can end with other rows.
+    pub(super) fn doubt_sinks_of_early_promotion(&mut self, source: Option<&Server>) {
+        let promoted = &self.catalog.safeguards.promoted_without;
+        if source.is_some_and(|source| promoted.contains_key(source)) {
+            let scn = self.scn();
+            self.catalog.cdc.note_gap(scn, self.index);
+        }
+    }
+
     /// Has no effect when it is repeated.
     pub(super) fn abandon(&mut self, loss: &AcceptedLoss) {
         let mut gtids = loss.gtids.intersection(&self.executed);
@@ -37,7 +47,8 @@ impl Applied {
             return;
         };
         let last_scn = self.scn();
-        let servers = self.catalog.servers();
+        let mut servers = self.catalog.servers();
+        servers.extend(self.catalog.query_server().map(|one| one.server()));
         let source = self.catalog.source.clone();
         let is_source = source
             .as_ref()

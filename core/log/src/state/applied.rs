@@ -330,6 +330,7 @@ impl Applied {
                     self.catalog.stood_down = None;
                 }
                 let former = before.as_ref().map(|source| source.server());
+                self.doubt_sinks_of_early_promotion(named.as_ref());
                 let safeguards = &mut self.catalog.safeguards;
                 safeguards.source_configured(named.as_ref());
                 safeguards.pass_on_empty_transactions(former, named.clone());
@@ -384,6 +385,10 @@ impl Applied {
                 change: SafeguardChange::Abandon(loss),
                 ..
             } => self.abandon(loss),
+            Command::Safeguard {
+                change: SafeguardChange::ComparedAny(server, seen, result),
+                ..
+            } => self.catalog.record_comparison(server, *seen, result),
             Command::Safeguard { change, .. } => {
                 self.keeping_differences(|catalog| catalog.change_safeguard(change))
             }

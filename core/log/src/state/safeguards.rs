@@ -6,14 +6,15 @@ use kingbus_api::abandonment::Abandonment;
 use kingbus_binlog::gtid::{Gtid, GtidSet, Uuid};
 use serde::{Deserialize, Serialize};
 
-use super::abandonment::AcceptedLoss;
+use super::abandonment::{AcceptedLoss, UNCOMPARED};
 use super::applied::Applied;
 use super::catalog::{Catalog, SourceDefinition};
 use super::failover_state::{CANDIDATES_MAX, FailoverChange, Server};
 use super::former_streams::FormerStreams;
 use super::intents::Cause;
 use super::source_events::SourceEvents;
-use super::stored::{DIFFERENCES_VERSION, PROMOTION_FACTS_VERSION};
+pub use super::stored::DIFFERENCES_VERSION;
+use super::stored::PROMOTION_FACTS_VERSION;
 use super::verification::{CaKey, ChannelCa, ServerCa};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -65,6 +66,9 @@ pub struct Safeguards {
 pub const DIFFERING_TABLES_MAX: usize = 16;
 pub const MORE_TABLES: &str = "others";
 
+/// Starts the entry of a source that has applied stored transactions after its own, or not at all.
+const ROWS_OF: &str = "the rows of ";
+
 /// The result of comparing a candidate with the source. Tables are named as `DATABASE.TABLE`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ComparisonResult {
@@ -72,6 +76,14 @@ pub struct ComparisonResult {
     pub equal: BTreeSet<String>,
     /// Whether it covers all tables, and so replaces the earlier results.
     pub is_complete: bool,
+}
+
+/// What a command has seen of the server that it compared. It is stored as it is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ComparedServer {
+    pub uuid: Uuid,
+    /// Whether it replicates from the nodes, and so has applied the transactions in their order.
+    pub is_attached: bool,
 }
 
 /// Why a server's GTID set does not prove that it has the data. It is stored as it is.
@@ -111,6 +123,8 @@ pub enum SafeguardChange {
     PromotedWithout(Server, Option<GtidSet>),
     SourceEvents(Option<SourceEvents>),
     Abandon(Box<AcceptedLoss>),
+    /// Like `Compared`, but the server need not be a candidate.
+    ComparedAny(Server, ComparedServer, ComparisonResult),
 }
 
 impl Safeguards {
@@ -166,10 +180,20 @@ impl Safeguards {
         self.differing_uuids.insert(server.clone(), uuid);
     }
 
-    fn clear_equal_tables(&mut self, server: &Server, result: &ComparisonResult) {
+    /// A direct replica of the source has applied its transactions in the same order, so it says nothing
+    /// about the stored one.
+    fn clear_equal_tables(
+        &mut self,
+        source: &Server,
+        result: &ComparisonResult,
+        is_attached: bool,
+    ) {
         let is_all_equal = result.is_complete && result.different.is_empty();
-        if let Some(tables) = self.differing_tables.get_mut(server) {
-            tables.retain(|name| !is_all_equal && !result.equal.contains(name));
+        if let Some(tables) = self.differing_tables.get_mut(source) {
+            tables.retain(|name| {
+                !is_all_equal && !result.equal.contains(name)
+                    || !is_attached && name.starts_with(ROWS_OF)
+            });
         }
     }
 
@@ -182,7 +206,7 @@ impl Safeguards {
         if let Some(source) = source.filter(|source| !self.has_lost_account(source)) {
             if let Some(gtids) = self.promoted_without.get(source) {
                 let tables = self.differing_tables.entry(source.clone()).or_default();
-                tables.insert(format!("the rows of {gtids}"));
+                tables.insert(format!("{ROWS_OF}{gtids}"));
             }
             let differing = self.differing_tables.remove_entry(source);
             self.forget(source);
@@ -195,6 +219,11 @@ impl Applied {
     /// Whether the log can record what another tool's promotion has left out, and the source's events.
     pub fn stores_promotion_facts(&self) -> bool {
         self.cluster_version >= PROMOTION_FACTS_VERSION
+    }
+
+    /// Whether the log can record the comparison of a server that is no candidate.
+    pub fn stores_any_comparison(&self) -> bool {
+        self.cluster_version >= DIFFERENCES_VERSION
     }
 
     /// Records that a new source may have an empty transaction in place of the last stored one.
@@ -273,6 +302,61 @@ impl Catalog {
         }
     }
 
+    /// Of the servers that are no candidates, at most [`CANDIDATES_MAX`] are remembered.
+    pub(super) fn record_comparison(
+        &mut self,
+        server: &Server,
+        seen: ComparedServer,
+        result: &ComparisonResult,
+    ) {
+        let known = self.servers();
+        let source = self.source.as_ref().map(SourceDefinition::server);
+        let Some(source) = source.filter(|source| source != server) else {
+            return;
+        };
+        let safeguards = &mut self.safeguards;
+        safeguards.identify(server, seen.uuid, &known);
+        safeguards.record_comparison(server, result);
+        safeguards.clear_equal_tables(&source, result, seen.is_attached);
+        let Safeguards {
+            differing_tables,
+            differing_uuids,
+            ..
+        } = safeguards;
+        let mut others = 0;
+        differing_tables.retain(|other, tables| {
+            let is_kept = other == server || known.contains(other);
+            others += usize::from(!is_kept);
+            !tables.is_empty() && (is_kept || others < CANDIDATES_MAX)
+        });
+        differing_uuids.retain(|server, _| differing_tables.contains_key(server));
+    }
+
+    /// Says why the rows of a server cannot be taken for the source's. The text follows its address.
+    pub fn known_difference(&self, server: &Server, uuid: Option<Uuid>) -> Option<String> {
+        let source = self.source.as_ref().map(SourceDefinition::server);
+        let source_uuid = self.identity.as_ref().map(|identity| identity.server_uuid);
+        if source.as_ref() == Some(server) || uuid.is_some() && uuid == source_uuid {
+            return None;
+        }
+        let Safeguards {
+            differing_tables,
+            differing_uuids,
+            ..
+        } = &self.safeguards;
+        let aliases = differing_uuids
+            .iter()
+            .filter(|(_, its)| Some(**its) == uuid);
+        let mut addresses = [server].into_iter().chain(aliases.map(|(other, _)| other));
+        let tables = addresses.find_map(|address| differing_tables.get(address))?;
+        Some(if tables.iter().all(|name| name == UNCOMPARED) {
+            format!("may have {UNCOMPARED}")
+        } else {
+            let names = Vec::from_iter(tables.iter().map(String::as_str));
+            format!("differs from the source in {}", names.join(", "))
+        })
+    }
+
     /// Records it if this server becomes the source by a failover that semi-sync has fenced.
     pub(super) fn note_held_back(&mut self, new: Option<&Server>) {
         let intents = &self.failover_state.intents;
@@ -339,7 +423,7 @@ impl Catalog {
             SafeguardChange::Compared(server, result) => {
                 if let Some(source) = source.filter(|source| source != server) {
                     safeguards.record_comparison(server, result);
-                    safeguards.clear_equal_tables(&source, result);
+                    safeguards.clear_equal_tables(&source, result, true);
                 }
                 safeguards
                     .differing_tables
@@ -358,7 +442,9 @@ impl Catalog {
                     .take_if(|_| Some(server) == source.as_ref());
             }
             SafeguardChange::SourceEvents(events) => safeguards.source_events.clone_from(events),
-            SafeguardChange::Abandon(_) => unreachable!("it needs more than the catalog"),
+            SafeguardChange::Abandon(_) | SafeguardChange::ComparedAny(..) => {
+                unreachable!("it is applied on its own")
+            }
             SafeguardChange::Released(server) => {
                 safeguards.held_back.remove(server);
             }
@@ -436,4 +522,25 @@ fn differences_beyond_the_limit_are_cleared_only_by_a_complete_comparison() {
     assert_eq!(record(&tables, &none, true).len(), DIFFERING_TABLES_MAX + 1);
     assert_eq!(record(&none, &tables, false), [MORE_TABLES]);
     assert!(record(&none, &none, true).is_empty());
+}
+
+#[test]
+fn only_a_replica_of_the_nodes_proves_the_stored_order() {
+    let source = Server {
+        host: "db2".to_owned(),
+        port: 3306,
+    };
+    let names = ["shop.items".to_owned(), format!("{ROWS_OF}a:5")];
+    let mut safeguards = Safeguards::default();
+    safeguards
+        .differing_tables
+        .insert(source.clone(), names.into());
+    let equal = ComparisonResult {
+        is_complete: true,
+        ..ComparisonResult::default()
+    };
+    for (is_attached, left) in [(false, 1), (true, 0)] {
+        safeguards.clear_equal_tables(&source, &equal, is_attached);
+        assert_eq!(safeguards.differing_tables[&source].len(), left);
+    }
 }

@@ -5,7 +5,9 @@ use kingbus_binlog::gtid::GtidSet;
 use kingbus_failover::Request;
 use kingbus_log::state::catalog::Command;
 use kingbus_log::state::failover_state::{CANDIDATES_MAX, FailoverChange, Server};
-use kingbus_log::state::safeguards::{ComparisonResult, DIFFERING_TABLES_MAX, SafeguardChange};
+use kingbus_log::state::safeguards::{
+    ComparedServer, ComparisonResult, DIFFERING_TABLES_MAX, SafeguardChange,
+};
 use kingbus_mysql::printable;
 
 use super::{FailoverHandler, view};
@@ -48,11 +50,12 @@ impl FailoverHandler<'_> {
         self.change_candidate(token, &server, change);
     }
 
-    /// Records the result of comparing a candidate with the source.
+    /// Records the result of comparing a server with the source.
     pub(crate) fn record_comparison(
         &mut self,
         token: u64,
         server: Server,
+        seen: Option<ComparedServer>,
         mut result: ComparisonResult,
     ) {
         // The entry needs only the names that can change the record.
@@ -63,8 +66,15 @@ impl FailoverHandler<'_> {
             .retain(|name| recorded.values().any(|tables| tables.contains(name)));
         let different = result.different.iter().take(DIFFERING_TABLES_MAX + 1);
         result.different = different.map(|name| printable(name)).collect();
-        let change = SafeguardChange::Compared(server.clone(), result);
-        self.change_candidate(token, &server, change);
+        match seen.filter(|_| self.node.applied.stores_any_comparison()) {
+            Some(seen) => {
+                self.propose_change(token, SafeguardChange::ComparedAny(server, seen, result))
+            }
+            None => {
+                let change = SafeguardChange::Compared(server.clone(), result);
+                self.change_candidate(token, &server, change);
+            }
+        }
     }
 
     /// Abandons transactions, and configures the server that was promoted without them. Ingest refuses it
@@ -104,6 +114,10 @@ impl FailoverHandler<'_> {
                 .request_handler()
                 .refuse(token, ErrorCode::NotFound, &text);
         }
+        self.propose_change(token, change);
+    }
+
+    fn propose_change(&mut self, token: u64, change: SafeguardChange) {
         let number = self.requests.next_number(self.node);
         let command = Command::Safeguard {
             by: self.node.config.id.0,

@@ -19,7 +19,7 @@ use kingbus_log::state::cdc::CdcChange;
 use kingbus_log::state::consumers::ConsumerChange;
 use kingbus_log::state::failover_state::{FailoverChange, Server};
 use kingbus_log::state::index::{BinlogFile, ListedFile, Row};
-use kingbus_log::state::safeguards::ComparisonResult;
+use kingbus_log::state::safeguards::{ComparedServer, ComparisonResult};
 use kingbus_log::state::schemas::{NewSchemas, Schemas};
 use kingbus_log::state::streams::{Placement, RegistryChange};
 use kingbus_log::state::verification::CaKey;
@@ -109,10 +109,11 @@ pub enum AdminInput {
     CaReport(CaReport),
     /// What the node had saved before its restart. There is no response.
     Restore(LocalState),
-    /// Record the result of comparing a candidate with the source.
+    /// Record the result of comparing a server with the source. Without `seen`, it must be a candidate.
     RecordComparison {
         token: u64,
         server: Server,
+        seen: Option<ComparedServer>,
         result: ComparisonResult,
     },
     /// Record the position of a row change consumer, or remove the consumer.

@@ -185,10 +185,11 @@ impl Node {
             AdminInput::RecordComparison {
                 token,
                 server,
+                seen,
                 result,
             } => self
                 .failover_handler()
-                .record_comparison(token, server, result),
+                .record_comparison(token, server, seen, result),
             AdminInput::Failover { token, request } => match request {
                 Request::Switchover(Switchover {
                     to,

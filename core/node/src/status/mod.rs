@@ -64,6 +64,9 @@ impl Reporter<'_> {
             promoted_without: (safeguards.promoted_without.iter())
                 .map(|(server, gtids)| (server.to_string(), gtids.clone()))
                 .collect(),
+            differing_servers: (safeguards.differing_uuids.iter())
+                .map(|(server, uuid)| (server.to_string(), *uuid))
+                .collect(),
             scn: self.node.applied.scn(),
             first_scn: self.node.applied.first_scn(),
             first: self.node.applied.first().0,

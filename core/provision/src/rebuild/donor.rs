@@ -56,7 +56,7 @@ fn check(
         }
         _ if marker::is_present(world, &donor)? => "its own rebuild has not finished".to_owned(),
         _ if !errant.is_empty() => format!("it has the errant GTIDs {}", gtids(&errant)),
-        _ if donor.cluster.known_difference(server).is_some() => {
+        _ if donor.cluster.differs(server, &donor.seen) => {
             "its rows differ from the source's".to_owned()
         }
         _ if donor.seen.is_mariadb() && !donor.seen.is_on("log_replica_updates") => {

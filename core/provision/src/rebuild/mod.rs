@@ -253,12 +253,17 @@ impl Rebuild {
         settings::make_read_only(&mut plan, server, seen);
         self.attach.add_candidate(&target, &mut plan);
         // After an abandonment, a new candidate counts as different too.
-        if target.is_candidate() || self.attach.as_candidate && !target.cluster.abandoned.is_empty()
+        let cluster = &target.cluster;
+        let uuid = cluster.records_any_comparison.then_some(seen.uuid);
+        let may_differ = self.attach.as_candidate || uuid.is_some();
+        if target.is_candidate()
+            || cluster.differs(server, seen)
+            || may_differ && !cluster.abandoned.is_empty()
         {
             plan.task(
                 server,
                 "Clear the result of its last comparison",
-                Task::ForgetDifferences,
+                Task::ForgetDifferences(uuid),
             );
         }
         marker::remove(world, &target, &mut plan)?;

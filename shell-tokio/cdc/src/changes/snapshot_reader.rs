@@ -142,13 +142,12 @@ impl SnapshotReader {
 
     async fn settings(&mut self) -> Result<Answer, Refusal> {
         let catalog = self.node.applied_catalog().await?;
-        let server = catalog.query_server().ok_or_else(not_configured)?;
+        catalog.query_server().ok_or_else(not_configured)?;
+        let is_connected =
+            (self.session.as_ref()).is_some_and(|session| session.is_current(&catalog));
         let source = catalog.identity.unwrap_or_default();
         Ok(Answer::Settings {
-            is_connected: self
-                .session
-                .as_ref()
-                .is_some_and(|session| session.is_to(&server)),
+            is_connected,
             row_image: source.variables.get("binlog_row_image").cloned(),
         })
     }

@@ -12,6 +12,7 @@ use kingbus_compare::{
     Comparison, DatabaseResult, Difference, Mismatch, Report, RowDifference, TableResult, Verdict,
 };
 use kingbus_log::state::failover_state::Server;
+use kingbus_mysql::on;
 use kingbus_provision::{World as _, candidate_address};
 use kingbus_schema::Name;
 use serde_json::{Value, json};
@@ -215,7 +216,6 @@ impl Tally {
     }
 }
 
-/// Only a candidate has a rank to lose.
 fn record(
     comparison: &Comparison,
     server: &Server,
@@ -223,9 +223,11 @@ fn record(
     client: &Client,
     tally: &Tally,
 ) -> Result<()> {
-    let Some(candidate) = candidate_address(servers, server)? else {
+    let (candidate, cluster) = (candidate_address(servers, server)?, servers.cluster()?);
+    if candidate.is_none() && !cluster.records_any_comparison {
         return Ok(());
-    };
+    }
+    let seen = on(servers, server).observe()?;
     let complete = tally.is_whole && comparison.tables.is_empty();
     let result = NewComparison {
         different: tally.different.clone(),
@@ -235,8 +237,11 @@ fn record(
             [&tally.equal[..], &tally.equal_databases].concat()
         },
         complete,
+        server_uuid: cluster.records_any_comparison.then_some(seen.uuid),
+        attached: cluster.records_any_comparison && cluster.feeds(&seen),
     };
-    client.call(&endpoints::RECORD_COMPARISON.of(candidate).body(&result))?;
+    let address = candidate.as_ref().unwrap_or(server);
+    client.call(&endpoints::RECORD_COMPARISON.of(address).body(&result))?;
     Ok(())
 }
 

@@ -19,6 +19,7 @@ use kingbus_base::text::printable;
 use kingbus_binlog::Flavor;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::failover_state::Server;
+use kingbus_log::state::safeguards::DIFFERENCES_VERSION;
 use kingbus_mysql::{Io, SessionError};
 use kingbus_platform::config::new_source::NewSource;
 use kingbus_provision::{Cluster, Error, Login, SESSION, Task, Tools, World};
@@ -144,6 +145,8 @@ impl ProvisionWorld {
                 .as_ref()
                 .map(|schema| schema.names == NameOrigin::Binlog),
             candidates: failover.candidates,
+            differing: status.differing_servers.values().copied().collect(),
+            records_any_comparison: status.cluster_version >= DIFFERENCES_VERSION.0,
         })
     }
 
@@ -183,47 +186,47 @@ impl ProvisionWorld {
 
     fn run_task(&mut self, server: &Server, task: &Task) -> Result<()> {
         let client = self.client()?;
-        let request = match task {
-            Task::Maintenance(true) => endpoints::START_MAINTENANCE.of(server),
-            Task::Maintenance(false) => endpoints::END_MAINTENANCE.of(server),
-            Task::AddCandidate => {
-                let login = self
-                    .candidate_login
-                    .clone()
-                    .context("it is no longer a candidate")?;
-                let candidate = NewCandidate {
-                    server: NewSource {
-                        host: Some(server.host.clone()),
-                        port: Some(server.port),
-                        user: Some(login.user),
-                        password: Some(login.password),
-                        ..NewSource::default()
-                    },
-                    priority: None,
-                };
-                let precheck = Precheck {
-                    force: false,
-                    strict: true,
-                };
-                endpoints::ADD_CANDIDATE.query(&precheck).body(&candidate)
-            }
-            Task::ForgetDifferences => {
-                endpoints::RECORD_COMPARISON
+        let request =
+            match task {
+                Task::Maintenance(true) => endpoints::START_MAINTENANCE.of(server),
+                Task::Maintenance(false) => endpoints::END_MAINTENANCE.of(server),
+                Task::AddCandidate => {
+                    let login = self
+                        .candidate_login
+                        .clone()
+                        .context("it is no longer a candidate")?;
+                    let candidate = NewCandidate {
+                        server: NewSource {
+                            host: Some(server.host.clone()),
+                            port: Some(server.port),
+                            user: Some(login.user),
+                            password: Some(login.password),
+                            ..NewSource::default()
+                        },
+                        priority: None,
+                    };
+                    let precheck = Precheck {
+                        force: false,
+                        strict: true,
+                    };
+                    endpoints::ADD_CANDIDATE.query(&precheck).body(&candidate)
+                }
+                Task::ForgetDifferences(server_uuid) => endpoints::RECORD_COMPARISON
                     .of(server)
                     .body(&NewComparison {
                         complete: true,
+                        server_uuid: *server_uuid,
                         ..NewComparison::default()
-                    })
-            }
-            Task::ForgetReplica(id) => return forget_replica(client, *id),
-            Task::Save(errant) => {
-                self.saved
-                    .push(salvage::save(&self.connections, server, errant)?);
-                return Ok(());
-            }
-            Task::TryTools(load) => return dump::try_tools(&self.connections, server, load),
-            Task::Load(load) => return dump::load(&self.connections, server, load),
-        };
+                    }),
+                Task::ForgetReplica(id) => return forget_replica(client, *id),
+                Task::Save(errant) => {
+                    self.saved
+                        .push(salvage::save(&self.connections, server, errant)?);
+                    return Ok(());
+                }
+                Task::TryTools(load) => return dump::try_tools(&self.connections, server, load),
+                Task::Load(load) => return dump::load(&self.connections, server, load),
+            };
         client.call(&request)?;
         Ok(())
     }

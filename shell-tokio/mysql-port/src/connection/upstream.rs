@@ -105,14 +105,14 @@ impl Connection<'_> {
         node: &NodeHandle,
         line: &mut ClientWriter,
     ) -> Result<Box<Upstream>, UpstreamReply> {
-        let server = node.applied_catalog().await.map_err(failed)?.query_server();
+        let catalog = node.applied_catalog().await.map_err(failed)?;
         match (
             self.upstream
                 .take()
                 .filter(|_| line.session.uses_upstream()),
-            server,
+            catalog.query_server(),
         ) {
-            (Some(open), Some(server)) if open.session.is_to(&server) => Ok(open),
+            (Some(open), _) if open.session.is_current(&catalog) => Ok(open),
             (Some(_), _) => Err(UpstreamReply::Closed(
                 "the query server has changed".to_owned(),
             )),
@@ -197,9 +197,7 @@ impl Upstream {
         loop {
             sleep(SERVER_CHECK_INTERVAL).await;
             if let Ok(catalog) = node.applied_catalog().await
-                && !catalog
-                    .query_server()
-                    .is_some_and(|server| self.session.is_to(&server))
+                && !self.session.is_current(&catalog)
             {
                 return;
             }

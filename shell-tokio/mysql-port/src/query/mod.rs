@@ -8,8 +8,8 @@ use std::ops::{Deref, DerefMut};
 use std::time::Duration;
 
 use kingbus_api::refusal::{ErrorCode, Refusal};
-use kingbus_binlog::gtid::GtidSet;
-use kingbus_log::state::catalog::SourceDefinition;
+use kingbus_binlog::gtid::{GtidSet, Uuid};
+use kingbus_log::state::catalog::{Catalog, SourceDefinition};
 use kingbus_log::state::failover_state::Server;
 use kingbus_platform::secret::Keys;
 use kingbus_platform::tasks::Tasks;
@@ -75,7 +75,7 @@ impl QuerySession {
             );
             return Err(Refusal::new(ErrorCode::InvalidRequest, text));
         }
-        Ok(QuerySession {
+        let session = QuerySession {
             client: Some((client, permit)),
             server,
             uuid,
@@ -85,12 +85,27 @@ impl QuerySession {
             tasks: node.host.tasks.clone(),
             id: id.parse().unwrap_or(0),
             is_busy: false,
-        })
+        };
+        if let Some(text) = session.difference(&node.applied_catalog().await?) {
+            let address = session.server.server();
+            return Err(unavailable(format!(
+                "{address} {text}. Rebuild it, repair it and run `kingbus replicas compare {address}`, or \
+                 choose another server with `kingbus query-server set`."
+            )));
+        }
+        Ok(session)
     }
 
-    /// Whether this is still the configured server and account.
-    pub fn is_to(&self, server: &SourceDefinition) -> bool {
-        (self.server.server(), &self.server.user) == (server.server(), &server.user)
+    /// Whether this is still the configured server and account, and is not known to differ.
+    pub fn is_current(&self, catalog: &Catalog) -> bool {
+        let is_same = |server: SourceDefinition| {
+            (self.server.server(), &self.server.user) == (server.server(), &server.user)
+        };
+        catalog.query_server().is_some_and(is_same) && self.difference(catalog).is_none()
+    }
+
+    fn difference(&self, catalog: &Catalog) -> Option<String> {
+        catalog.known_difference(&self.server.server(), Uuid::of_identity(&self.uuid))
     }
 
     pub async fn executed(&mut self, node: &NodeHandle) -> Result<GtidSet, Refusal> {

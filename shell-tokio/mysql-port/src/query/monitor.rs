@@ -51,12 +51,11 @@ async fn check(
     kept: &mut Option<QuerySession>,
     stored: &GtidSet,
 ) -> Result<QueryServerHealth, Refusal> {
-    let server = node
-        .applied_catalog()
-        .await?
-        .query_server()
-        .ok_or_else(not_configured)?;
-    let mut session = match kept.take().filter(|session| session.server == server) {
+    let catalog = node.applied_catalog().await?;
+    let server = catalog.query_server().ok_or_else(not_configured)?;
+    let is_usable =
+        |session: &QuerySession| session.server == server && session.is_current(&catalog);
+    let mut session = match kept.take().filter(is_usable) {
         Some(session) => session,
         None => {
             let mut new = QuerySession::open(node, server, keys, &node.host.logins, None).await?;

@@ -24,7 +24,7 @@ use kingbus_log::state::cdc::CdcChange;
 use kingbus_log::state::consumers::ConsumerChange;
 use kingbus_log::state::failover_state::{FailoverChange, Server};
 use kingbus_log::state::index::{BinlogFile, Row};
-use kingbus_log::state::safeguards::ComparisonResult;
+use kingbus_log::state::safeguards::{ComparedServer, ComparisonResult};
 use kingbus_log::state::schemas::{NewSchemas, Schemas};
 use kingbus_log::state::streams::RegistryChange;
 use kingbus_node::config::NodeOptions;
@@ -329,15 +329,17 @@ impl NodeHandle {
         .await
     }
 
-    /// Records the result of comparing a candidate with the source.
+    /// Records the result of comparing a server with the source.
     pub async fn record_comparison(
         &self,
         server: Server,
+        seen: Option<ComparedServer>,
         result: ComparisonResult,
     ) -> Result<(), Refusal> {
         self.request(|token| AdminInput::RecordComparison {
             token,
             server,
+            seen,
             result,
         })
         .await

@@ -105,6 +105,7 @@ impl Command {
                 | SafeguardChange::Identified(..)
                 | SafeguardChange::PromotedWithout(..)
                 | SafeguardChange::SourceEvents(_)
+                | SafeguardChange::ComparedAny(..)
                 | SafeguardChange::Abandon(_) => {
                     seventh(v6::Command::Safeguard { by, number, change })
                 }

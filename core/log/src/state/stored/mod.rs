@@ -25,7 +25,7 @@ use super::legacy;
 pub(super) const CAS_VERSION: Version = Version(7);
 
 /// The cluster version from which a removed candidate's differences are kept.
-pub(crate) const DIFFERENCES_VERSION: Version = Version(7);
+pub const DIFFERENCES_VERSION: Version = Version(7);
 
 /// The first version that records what a promotion has left out.
 pub(crate) const PROMOTION_FACTS_VERSION: Version = Version(7);

@@ -19,7 +19,7 @@ use kingbus_base::invalid::InvalidValue;
 use kingbus_failover::{Request, Switchover};
 use kingbus_ingest::check;
 use kingbus_log::state::failover_state::{Candidate, FailoverChange, NamedPolicy, Server};
-use kingbus_log::state::safeguards::ComparisonResult;
+use kingbus_log::state::safeguards::{ComparedServer, ComparisonResult};
 use kingbus_log::state::verification::CaKey;
 use kingbus_platform::config::new_source::NewSource;
 use kingbus_platform::config::user_input;
@@ -330,12 +330,16 @@ pub(crate) async fn record_comparison(
     let server = server(&named).map_err(bad_request)?;
     let body = body.parse().map_err(bad_request)?;
     info!("request to record a comparison of {server} with the source");
+    let seen = body.server_uuid.map(|uuid| ComparedServer {
+        uuid,
+        is_attached: body.attached,
+    });
     let result = ComparisonResult {
         different: body.different.into_iter().collect(),
         equal: body.equal.into_iter().collect(),
         is_complete: body.complete,
     };
-    port.done(|node| async move { node.record_comparison(server, result).await })
+    port.done(|node| async move { node.record_comparison(server, seen, result).await })
         .await
 }
 
