@@ -32,7 +32,7 @@ impl Kind {
                  rpl_semi_sync_source_enabled = OFF` on the source \
                  (`rpl_semi_sync_master_enabled` with the older plugin). That and a clean \
                  shutdown acknowledge commits that a failover would lose, so run `kingbus \
-                 failover disable` first if there is a quorum.",
+                 failover disable` first. Without a quorum, first wait until commits have hung for 60 s.",
             ),
             Kind::StoodDown => (
                 "stood-down",
@@ -379,7 +379,7 @@ impl Kind {
                 Critical,
                 "Writes to a server other than the source are not replicated, and the servers diverge.",
                 "Run `SET GLOBAL super_read_only = ON` (MariaDB: `read_only`) on every server except the \
-                 source. With `kingbus failover enable --promote`, kingbus does this itself, unless the \
+                 source, unless this alert says otherwise. With `kingbus failover enable --promote`, kingbus does this itself, unless the \
                  server is unrelated or being reloaded. For a reload, run `kingbus candidates maintenance` \
                  instead. If commits wait for semi-sync there, stop the server with SIGKILL: a clean \
                  shutdown would acknowledge them.",

@@ -317,6 +317,12 @@ fn also_writable(
     let why = (watch.rejected.is_some() || unkillable(seen).is_some())
         .then(|| format!(" {server} cannot be made read-only: {}", fence_error(watch)));
     match rival {
+        Some((rival, _)) if rival == source && topology.promoted_without(server).is_some() => {
+            Some(format!(
+                "{server} and the source {source} are both writable. {server} was promoted and has the newer \
+             writes, so make {source} read-only."
+            ))
+        }
         Some((rival, _)) => Some(format!(
             "{server} and {}{rival} are both writable.{}",
             if rival == source { "the source " } else { "" },

@@ -27,6 +27,9 @@ pub const GAP_MS_MAX: u64 = 10_000;
 /// The same for a source that cannot commit without kingbus, unless an operator intervenes.
 pub const GAP_SEMI_SYNC_MS_MAX: u64 = 60_000;
 
+/// A longer gap than an election gives an operator the time to turn semi-sync off.
+const BRIEF_GAP_MS_MAX: u64 = 5_000;
+
 /// After a suspension, the stream and the queued health reports describe the past for this long.
 const DISTRUST_MS: u64 = 12_000;
 
@@ -41,6 +44,8 @@ pub(crate) struct Liveness {
     current_at: Option<Tick>,
     /// Whether the source has had the semi-sync fence ever since.
     is_fenced: bool,
+    /// Whether only trust in that fence has bridged a time without a watching leader.
+    has_gap: bool,
     /// The oldest observed GTIDs of the source that the cluster still misses, and when they were observed.
     missing: Option<(GtidSet, Tick)>,
     /// The source's latest sign of life.
@@ -73,6 +78,10 @@ impl Liveness {
         self.is_current() && (self.is_fenced || !self.missing.as_ref().is_some_and(is_overdue))
     }
 
+    pub(crate) fn has_gap(&self) -> bool {
+        self.has_gap
+    }
+
     pub(crate) fn alive_at(&self) -> Tick {
         self.alive_at
     }
@@ -84,9 +93,11 @@ impl Liveness {
     /// Updates the state on the leader.
     pub(crate) fn watch(&mut self, view: &View<'_>) {
         self.follow(view);
-        if view.ms_since(self.watched_at) + self.suspended_ms > gap_ms_max(view) {
+        let gap_ms = view.ms_since(self.watched_at) + self.suspended_ms;
+        if gap_ms > gap_ms_max(view) {
             self.current_at = None;
         }
+        self.has_gap |= gap_ms > BRIEF_GAP_MS_MAX;
         self.watched_at = view.now;
         self.refused_at = view.is_refused.then(|| self.refused_at.unwrap_or(view.now));
         if let Some(at) = view.answered_at {
@@ -174,6 +185,7 @@ impl Liveness {
 
     fn set_current(&mut self, view: &View<'_>, at: Tick) {
         self.current_at = self.current_at.max(Some(at));
+        self.has_gap = false;
         self.is_fenced = view.intents.source.waits_forever;
     }
 

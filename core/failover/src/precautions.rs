@@ -23,9 +23,14 @@ pub(crate) fn candidate(topology: Topology<'_>, server: &Server) -> Checks {
         && own < source
         && source >= SslMode::Required
     {
+        let ca = if source > SslMode::Required {
+            " --ssl-ca FILE"
+        } else {
+            ""
+        };
         let text = format!(
             "Has ssl_mode {own}, and the source {source}. Run `kingbus candidates add {server} --ssl-mode \
-             {source}`."
+             {source}{ca}`."
         );
         checks.block(CheckCode::Tls, text);
     }

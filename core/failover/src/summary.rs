@@ -68,6 +68,8 @@ enum Loss {
     Drained,
     Group,
     SemiSync,
+    /// Semi-sync was last seen before a time without a leader.
+    Unwatched,
     Unknown,
     Unprotected,
     Discarded,
@@ -187,6 +189,9 @@ impl Record {
         };
         let topology = reconciler.topology(view);
         let mut loss = Loss::of(view, operation);
+        if loss == Loss::SemiSync && reconciler.chooser(view).liveness.has_gap() {
+            loss = Loss::Unwatched;
+        }
         // The server that has the source's address may not have its semi-sync settings.
         if topology.is_source_replaced() || view.applied.catalog.is_source_possibly_empty() {
             loss = loss.max(Loss::Discarded);
@@ -308,6 +313,7 @@ impl Loss {
             Loss::Drained => "none, because the old source was drained",
             Loss::Group => "none, because the group had every commit",
             Loss::SemiSync => "none, because commits waited for kingbus",
+            Loss::Unwatched => "possible, if semi-sync was turned off while kingbus had no leader",
             Loss::Unknown => "unknown",
             Loss::Unprotected => "possible, because commits could succeed without kingbus",
             Loss::Discarded => "possible, if the old source took writes after it became unusable",
