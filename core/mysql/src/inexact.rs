@@ -16,6 +16,12 @@ const IS_DOCUMENT: &str = "DATA_TYPE = 'json' AND EXTRA NOT LIKE '% GENERATED%'"
 const HAS_LOST_MEMBER: &str = "DATA_TYPE IN ('enum', 'set') AND CHARACTER_SET_NAME IN ('utf8mb4', 'utf16', \
     'utf16le', 'utf32', 'gb18030') AND COLUMN_TYPE LIKE '%?%'";
 
+/// `SHOW CREATE TABLE` prints it with six digits.
+const HAS_FLOAT_DEFAULT: &str =
+    "DATA_TYPE = 'float' AND NUMERIC_SCALE IS NULL AND COLUMN_DEFAULT NOT IN ('0', 'NULL')";
+
+const IS_STORED_GENERATED: &str = "EXTRA LIKE '%STORED GENERATED%'";
+
 const VIEWS: &str =
     "SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.tables WHERE TABLE_TYPE = 'VIEW'";
 
@@ -41,13 +47,16 @@ pub enum Inexactness {
     /// JSON text has no decimals or times, and MySQL does not parse doubles exactly.
     Json,
     Members,
+    FloatDefault,
+    /// A load computes stored generated columns again, in UTC.
+    TimeZone,
     /// The old row versions of a system-versioned table.
     History,
 }
 
 impl Session<'_> {
-    /// Checks the tables that `is_wanted` selects. It reads those with JSON columns, up to the first value
-    /// that would change.
+    /// Checks the tables that `is_wanted` selects. It reads those with JSON columns, or with generated ones that
+    /// depend on the time zone, up to the first value that would change.
     pub fn inexact_columns(
         &mut self,
         seen: &Observation,
@@ -60,7 +69,7 @@ impl Session<'_> {
         Ok(found)
     }
 
-    /// The part of [`inexact_columns`](Self::inexact_columns) that reads no rows.
+    /// The part of [`inexact_columns`](Self::inexact_columns) without JSON. It can leave the session in UTC.
     pub fn inexact_definitions(
         &mut self,
         seen: &Observation,
@@ -81,7 +90,77 @@ impl Session<'_> {
             }
         }
         found.retain(|column| is_wanted(&column.name));
+        for name in self.columns_where(HAS_FLOAT_DEFAULT)? {
+            if is_wanted(&name) && self.has_rounded_default(&name)? {
+                let reason = Inexactness::FloatDefault;
+                found.push(InexactColumn { name, reason });
+            }
+        }
+        let generated = self.columns_where(IS_STORED_GENERATED)?;
+        let wanted = generated.iter().filter(|name| is_wanted(name));
+        for (database, table) in
+            BTreeSet::from_iter(wanted.map(|[database, table, _]| (database, table)))
+        {
+            let changed = self.recomputed_columns(database, table)?;
+            let names = changed
+                .into_iter()
+                .map(|column| [database.clone(), table.clone(), column]);
+            let reason = Inexactness::TimeZone;
+            found.extend(
+                names
+                    .filter(&is_wanted)
+                    .map(|name| InexactColumn { name, reason }),
+            );
+        }
         Ok(found)
+    }
+
+    fn has_rounded_default(&mut self, name: &[String; 3]) -> Result<bool, SessionError> {
+        let [database, table, column] = name.each_ref().map(|part| identifier(part));
+        let query = format!(
+            "SELECT DEFAULT(t.{column}), DEFAULT(t.{column}) + 0e0 FROM (SELECT 1) AS one \
+             LEFT JOIN {database}.{table} AS t ON TRUE LIMIT 1"
+        );
+        match self.rows(&query) {
+            Ok(rows) => Ok(matches!(&rows.concat()[..], [shown, exact]
+                if shown.parse::<f32>().ok() != exact.parse::<f32>().ok())),
+            // It has been dropped, or its default is an expression.
+            Err(SessionError::Rejected { .. }) => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Returns the stored generated columns that would get another value in UTC.
+    fn recomputed_columns(
+        &mut self,
+        database: &str,
+        table: &str,
+    ) -> Result<Vec<String>, SessionError> {
+        let table = format!("{}.{}", identifier(database), identifier(table));
+        let create = match self.rows(&format!("SHOW CREATE TABLE {table}")) {
+            Err(SessionError::Rejected { code, .. }) if DROPPED.contains(&code) => {
+                return Ok(Vec::new());
+            }
+            rows => rows?.concat().into_iter().nth(1).unwrap_or_default(),
+        };
+        let mut found = Vec::new();
+        for (column, expression) in stored_with_time_zone(&create) {
+            self.execute("SET SESSION time_zone = '+00:00'")?;
+            let name = identifier(&column);
+            let query =
+                format!("SELECT 1 FROM {table} WHERE NOT ({name} <=> {expression}) LIMIT 1");
+            found.extend(self.finds_row(&query)?.then_some(column));
+        }
+        Ok(found)
+    }
+
+    /// A query that fails counts as finding one, unless its table or column has been dropped.
+    fn finds_row(&mut self, query: &str) -> Result<bool, SessionError> {
+        match self.value(query) {
+            Ok(row) => Ok(row.is_some()),
+            Err(SessionError::Rejected { code, .. }) => Ok(!DROPPED.contains(&code)),
+            Err(error) => Err(error),
+        }
     }
 
     /// Reads these JSON columns. One that cannot be read counts as inexact, unless it has been dropped.
@@ -91,11 +170,7 @@ impl Session<'_> {
     ) -> Result<Vec<InexactColumn>, SessionError> {
         let mut found = Vec::new();
         for name in columns {
-            let is_inexact = match self.value(&changed_document(&name)) {
-                Ok(row) => row.is_some(),
-                Err(SessionError::Rejected { code, .. }) => !DROPPED.contains(&code),
-                Err(error) => return Err(error),
-            };
+            let is_inexact = self.finds_row(&changed_document(&name))?;
             let reason = Inexactness::Json;
             found.extend(is_inexact.then_some(InexactColumn { name, reason }));
         }
@@ -114,6 +189,70 @@ impl Session<'_> {
         }
         Ok(names)
     }
+}
+
+/// Whether an `ENUM` or `SET` has the member `''`. Only the number then tells some of its values apart.
+pub fn has_empty_member(column_type: &str) -> bool {
+    ["(''", ",''"]
+        .iter()
+        .any(|start| column_type.contains(start))
+}
+
+/// Returns the stored generated columns of a `SHOW CREATE TABLE` whose values may depend on the time zone,
+/// each with its expression in parentheses.
+fn stored_with_time_zone(create: &str) -> Vec<(String, &str)> {
+    let columns = Vec::from_iter(create.lines().filter_map(|line| {
+        let line = line
+            .strip_prefix("  ")
+            .filter(|line| line.starts_with('`'))?;
+        let (name, rest) = line.split_at(outside_quotes(line).next()?.0);
+        Some((name, rest, generation(rest)))
+    }));
+    let timestamps = columns
+        .iter()
+        .filter(|(_, rest, _)| rest.starts_with(" timestamp"));
+    let mut dependent = Vec::from_iter(timestamps.map(|(name, ..)| *name));
+    let mut found = Vec::new();
+    for (name, _, generation) in columns {
+        let Some((expression, rest)) = generation else {
+            continue;
+        };
+        let is_used = |input: &&str| *input == name || expression.contains(input);
+        if expression.contains("unix") || dependent.iter().any(is_used) {
+            dependent.push(name);
+            let name = name[1..name.len() - 1].replace("``", "`");
+            found.extend(rest.starts_with(" STORED").then_some((name, expression)));
+        }
+    }
+    found
+}
+
+/// Splits the definition of a generated column into its expression and what follows.
+fn generation(definition: &str) -> Option<(&str, &str)> {
+    const START: &str = " GENERATED ALWAYS AS ";
+    let (at, _) =
+        outside_quotes(definition).find(|(at, _)| definition[*at..].starts_with(START))?;
+    let (rest, mut depth) = (&definition[at + START.len()..], 0);
+    let (end, _) = outside_quotes(rest).find(|(_, c)| {
+        depth += i32::from(*c == '(') - i32::from(*c == ')');
+        depth == 0
+    })?;
+    rest.split_at_checked(end + 1)
+}
+
+/// Returns the characters that are neither in a string nor in a quoted name, with their offsets.
+fn outside_quotes(text: &str) -> impl Iterator<Item = (usize, char)> {
+    let (mut quote, mut is_escaped) = (None, false);
+    text.char_indices().filter(move |(_, c)| {
+        match quote {
+            _ if std::mem::take(&mut is_escaped) => {}
+            Some('\'') if *c == '\\' => is_escaped = true,
+            Some(end) => quote = Some(end).filter(|end| end != c),
+            None if matches!(c, '\'' | '`') => quote = Some(*c),
+            None => return true,
+        }
+        false
+    })
 }
 
 /// A number can keep its value and change its text, and a time the reverse.
@@ -154,6 +293,8 @@ impl fmt::Display for InexactColumn {
         let reason = match self.reason {
             Inexactness::Json => "numbers or times in JSON",
             Inexactness::Members => "ENUM or SET members such as emoji",
+            Inexactness::FloatDefault => "a FLOAT default with more than six digits",
+            Inexactness::TimeZone => "generated in another time zone than UTC",
             Inexactness::History => "the history of a system-versioned table",
         };
         write!(f, "{} ({reason})", printable(&self.name.join(".")))
@@ -175,4 +316,27 @@ fn column_is_accepted_by_its_name_or_by_whole_wildcards() {
             "{pattern}"
         );
     }
+}
+
+#[test]
+fn generated_column_depends_on_the_time_zone_through_its_inputs() {
+    let create = r"CREATE TABLE `t` (
+  `e` enum(' GENERATED ALWAYS AS (`ts`) STORED') DEFAULT NULL,
+  `day``1` date GENERATED ALWAYS AS (cast(`ts` as date)) STORED COMMENT 'a) STORED',
+  `ts` timestamp NULL DEFAULT NULL,
+  `year` int GENERATED ALWAYS AS (year(`ts`)) VIRTUAL,
+  `label` text GENERATED ALWAYS AS (concat(_utf8mb4')\'',`year`)) STORED,
+  `copy` timestamp GENERATED ALWAYS AS (`at`) STORED NULL,
+  `tax` decimal(9,2) GENERATED ALWAYS AS ((`net` * 0.19)) STORED,
+  KEY `ts` (`ts`)
+)";
+    let expected = [
+        ("day`1", "(cast(`ts` as date))"),
+        ("label", r"(concat(_utf8mb4')\'',`year`))"),
+        ("copy", "(`at`)"),
+    ];
+    assert_eq!(
+        stored_with_time_zone(create),
+        expected.map(|(name, text)| (name.to_owned(), text))
+    );
 }

@@ -22,7 +22,7 @@ pub use action::{Action, Dialect, StoreAccount, Threads};
 pub use conversation::{Change, ChangeError, Conversation, Next, Unobserved, Visit, VisitResult};
 pub use events::{EVENTS_MAX, Event, EventStatus, Events};
 pub use gtid_wait::GtidWait;
-pub use inexact::{InexactColumn, Inexactness};
+pub use inexact::{InexactColumn, Inexactness, has_empty_member};
 pub use observation::{
     CATCH_UP_CHANNEL, ENABLED, REPLICA_ENABLED, TIMEOUT, WAIT_NO_REPLICA, WAIT_POINT,
 };

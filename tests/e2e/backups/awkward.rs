@@ -7,7 +7,7 @@ use kingbus_harness::mysqld::{Server, Version};
 use super::{Stage, host};
 
 /// The tables that the export is tested with.
-const EXPORTED: [&str; 5] = ["types", "keyless", "files", "child", "hidden"];
+const EXPORTED: [&str; 6] = ["types", "keyless", "files", "child", "hidden", "legacy"];
 
 #[test]
 fn slow_awkward_database_survives_on_8_4() {
@@ -149,7 +149,7 @@ fn survives_mariadb_backup(stage: &Stage) {
     assert!(contents(&restored) == contents(&stage.source));
 }
 
-fn contents(server: &Server) -> [Vec<String>; 5] {
+fn contents(server: &Server) -> [Vec<String>; 6] {
     EXPORTED.map(|table| rows(server, table))
 }
 
@@ -173,6 +173,8 @@ fn rows(server: &Server, table: &str) -> Vec<String> {
     use mysql::prelude::Queryable as _;
     let columns = if table.starts_with("hidden") {
         "id, f"
+    } else if table.starts_with("legacy") {
+        "id, CONCAT(day), HEX(c), HEX(b), HEX(w), HEX(u), e + 0, s + 0"
     } else {
         "*"
     };

@@ -22,6 +22,14 @@ INSERT INTO types (id, f, `f, ``2`, fixed, d, n, b, y, t, dt, ts, zero, l, g, u,
    '{"a": [1, "b", 0.5]}', POINT(1, 2)),
   (1, -3.402823e38, 1.17549435e-38, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, '', '', '', '', NULL, '', NULL, NULL);
 
+SET sql_mode = 'NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES';
+CREATE TABLE legacy (
+  id INT PRIMARY KEY, day DATE, c VARCHAR(9) CHARSET cp932, b TEXT CHARSET big5, w CHAR(9) CHARSET cp1250,
+  u VARCHAR(9) CHARSET utf16, e ENUM('a', 'b', ''), s SET('', 'a')
+);
+INSERT INTO legacy VALUES
+  (1, '2021-02-31', _cp932 x'ED408790', _big5 x'A2CC', _cp1250 x'81', '👍', 3, 1), (2, NULL, '', '', '', '', 1, 3);
+
 CREATE TABLE keyless (name VARCHAR(9), lat FLOAT);
 INSERT INTO keyless VALUES ('a', 51.500729), ('a', 51.500729), ('b', 48.858372);
 CREATE TABLE files (id INT PRIMARY KEY, body LONGBLOB, text LONGTEXT CHARSET utf8mb4);

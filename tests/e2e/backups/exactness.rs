@@ -117,6 +117,32 @@ fn slow_value_that_is_deleted_during_the_dump_still_makes_it_inexact() {
 }
 
 #[test]
+fn slow_generated_local_time_and_a_rounded_default_make_a_dump_inexact() {
+    for version in [Version::V8_4, Version::V5_7, Version::Maria10_11] {
+        let stage = Stage::start("backup-local-time", version, "");
+        stage.write(&[
+            "CREATE TABLE shop.t (ts TIMESTAMP NULL, day DATE AS (DATE(ts)) STORED, f FLOAT DEFAULT 0.1)",
+            "SET time_zone = '+09:00'",
+            "INSERT INTO shop.t (ts) VALUES ('2020-01-01 12:00')",
+        ]);
+        stage.back_up("--method dump");
+        stage.write(&[
+            "SET time_zone = '+09:00'",
+            "INSERT INTO shop.t (ts) VALUES ('2020-01-01 01:00')",
+            "ALTER TABLE shop.t ALTER f SET DEFAULT 1.2345678",
+        ]);
+        stage
+            .operator
+            .run(&format!(
+                "backups create --method dump {}",
+                host(&stage.source)
+            ))
+            .expect(3, "shop.t.day (generated in another time zone")
+            .expect(3, "shop.t.f (a FLOAT default");
+    }
+}
+
+#[test]
 fn slow_time_zones_with_one_abbreviation_differ() {
     for version in [Version::V8_4, Version::Maria10_11] {
         let mut stage = Stage::start("restore-zones", version, "");

@@ -28,6 +28,9 @@ const SESSION: [(&str, &str); 8] = [
     ("net_read_timeout", "86400"),
 ];
 
+/// Follows the header of a dump, whose own mode would turn a date such as 2021-02-31 into zeros.
+const SQL_MODE: &str = "SET SESSION sql_mode = 'NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES';\n";
+
 const CREATE_TABLE: &str = "CREATE TABLE ";
 const MYSQL_GTIDS: &str = "SET @@GLOBAL.GTID_PURGED=";
 /// Since 5.7.36, this comment and the GTIDs follow the rows.
@@ -235,7 +238,9 @@ impl LoadFilter {
         if let Some(database) = self.held.strip_prefix(DATABASE_START.as_bytes()) {
             let follows_accounts = self.has_accounts;
             self.has_accounts |= database == b"`mysql`\n";
-            self.is_after_header = true;
+            if !std::mem::replace(&mut self.is_after_header, true) {
+                out.extend(SQL_MODE.bytes());
+            }
             if follows_accounts {
                 self.activate(out);
             }
@@ -331,7 +336,7 @@ mod tests {
         let data = format!("{DATABASE_START}`d`\n{gtids}{LATE_GTIDS}\n");
         assert_eq!(
             filtered(&format!("{gtids}{data}{gtids}")),
-            format!("{data}\nACTIVATE;\n")
+            format!("{SQL_MODE}{data}\nACTIVATE;\n")
         );
     }
 
@@ -341,7 +346,7 @@ mod tests {
             ["a", "mysql", "z"].map(|name| format!("{DATABASE_START}`{name}`\nDO 1;\n"));
         assert_eq!(
             filtered(&format!("{a}{mysql}{z}{mysql}{a}")),
-            format!("{a}{mysql}ACTIVATE;\n{z}{mysql}{a}\n")
+            format!("{SQL_MODE}{a}{mysql}ACTIVATE;\n{z}{mysql}{a}\n")
         );
     }
 

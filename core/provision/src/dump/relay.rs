@@ -1,11 +1,15 @@
 //! Stands between a dump tool and its server, so that every version of the tool gets a session of kingbus.
 //!
-//! The tools have no way to override a server's settings, print a `FLOAT` with six digits, and take their
-//! lock whatever is running. Some read the GTIDs only after the rows.
+//! The tools have no way to override a server's settings, print a `FLOAT` with six digits, convert all text to
+//! Unicode, and take their lock whatever is running. Some read the GTIDs only after the rows.
+
+use std::collections::BTreeMap;
 
 use kingbus_base::sql::identifier;
 use kingbus_binlog::gtid::GtidSet;
-use kingbus_mysql::{InexactColumn, Io, Observation, Privilege, is_user_database, on};
+use kingbus_mysql::{
+    InexactColumn, Io, Observation, Privilege, has_empty_member, is_user_database, on,
+};
 use kingbus_source::Release;
 
 use super::Dump;
@@ -59,6 +63,14 @@ pub struct Relayed {
     pub gtids: Option<GtidSet>,
     /// The columns whose values it has changed, and that were not accepted.
     pub inexact: Vec<InexactColumn>,
+}
+
+/// A row of `SHOW FULL COLUMNS`.
+struct Column<'a> {
+    name: &'a str,
+    kind: &'a str,
+    collation: &'a str,
+    extra: &'a str,
 }
 
 enum Stage {
@@ -134,7 +146,9 @@ impl Relay {
         } else if query.eq_ignore_ascii_case(TOOLS_GTID_QUERY) && self.gtids().is_some() {
             replacement = Some(OWN_GTID_QUERY.to_owned());
         } else if let Some((list, table, rest)) = parse_rows_query(query) {
-            let columns = on(io, &self.dump.donor).rows(&format!("SHOW COLUMNS FROM {table}"))?;
+            let columns =
+                on(io, &self.dump.donor).rows(&format!("SHOW FULL COLUMNS FROM {table}"))?;
+            let columns = Vec::from_iter(columns.iter().filter_map(|row| Column::of(row)));
             self.check_documents(io, table, &columns)?;
             replacement = exact_list(list, &columns)
                 .map(|list| format!("{ROWS_QUERY_START}{list} FROM {table}{rest}"));
@@ -165,11 +179,11 @@ impl Relay {
         &mut self,
         io: &mut dyn Io,
         table: &str,
-        columns: &[Vec<String>],
+        columns: &[Column<'_>],
     ) -> Result<(), Error> {
-        let documents = Vec::from_iter(columns.iter().filter(|column| {
-            matches!(&column[..], [_, kind, .., extra] if kind == "json" && !extra.contains(" GENERATED"))
-        }));
+        let is_document =
+            |column: &&Column<'_>| column.kind == "json" && !column.extra.contains(" GENERATED");
+        let documents = Vec::from_iter(columns.iter().filter(is_document));
         if documents.is_empty() {
             return Ok(());
         }
@@ -183,7 +197,7 @@ impl Relay {
         let table = unquoted(table);
         let names = documents
             .iter()
-            .map(|column| [database.clone(), table.clone(), column[0].clone()]);
+            .map(|column| [database.clone(), table.clone(), column.name.to_owned()]);
         let found = session.inexact_documents(names.filter(|name| self.dump.must_keep(name)))?;
         self.inexact.extend(found);
         Ok(())
@@ -244,21 +258,48 @@ fn split_unquoted<'a>(text: &'a str, separator: &str) -> Option<(&'a str, &'a st
     Some((&text[..at], &text[at + separator.len()..]))
 }
 
-/// Returns a select list that reads each `FLOAT` as a `DOUBLE`, which is printed with all its digits. Returns
-/// `None` if the table has none. One with a fixed number of decimals is exact as it is.
-fn exact_list(list: &str, columns: &[Vec<String>]) -> Option<String> {
-    let is_float = |column: &&Vec<String>| {
-        column
-            .get(1)
-            .is_some_and(|kind| kind.split(' ').next() == Some("float"))
-    };
-    let floats = Vec::from_iter(
+impl Column<'_> {
+    fn of(row: &[String]) -> Option<Column<'_>> {
+        let [name, kind, collation, _, _, _, extra, ..] = row else {
+            return None;
+        };
+        Some(Column {
+            name,
+            kind,
+            collation,
+            extra,
+        })
+    }
+
+    /// Returns what to select, if the column's own text could change its value.
+    fn exact_expression(&self) -> Option<String> {
+        let name = identifier(self.name);
+        let is_unicode = ["utf8", "latin1_"]
+            .iter()
+            .any(|start| self.collation.starts_with(start));
+        match self.kind.split(['(', ' ']).next()? {
+            // A DOUBLE is printed with all its digits. So is a FLOAT with a fixed number of decimals.
+            "float" if !self.kind.contains('(') => Some(format!("{name} + 0e0")),
+            "enum" | "set" => {
+                has_empty_member(self.kind).then(|| format!("CAST({name} AS UNSIGNED)"))
+            }
+            // Several codes of the other character sets map to one Unicode character, or to none.
+            _ if !is_unicode && self.collation.contains('_') => {
+                Some(format!("CONVERT({name} USING binary)"))
+            }
+            _ => None,
+        }
+    }
+}
+
+/// Returns a select list whose results load as the same values. Returns `None` if the tool's own does.
+fn exact_list(list: &str, columns: &[Column<'_>]) -> Option<String> {
+    let exact = BTreeMap::from_iter(
         columns
             .iter()
-            .filter(is_float)
-            .map(|one| identifier(&one[0])),
+            .filter_map(|one| Some((identifier(one.name), one.exact_expression()?))),
     );
-    if floats.is_empty() {
+    if exact.is_empty() {
         return None;
     }
     let mut items = Vec::new();
@@ -268,39 +309,48 @@ fn exact_list(list: &str, columns: &[Vec<String>]) -> Option<String> {
         rest = split.map(|(_, rest)| rest);
         match split.map_or(text, |(item, _)| item).trim() {
             "*" => {
-                let is_visible = |one: &&Vec<String>| {
-                    one.last().is_none_or(|extra| !extra.contains("INVISIBLE"))
-                };
-                items.extend(
-                    columns
-                        .iter()
-                        .filter(is_visible)
-                        .map(|one| identifier(&one[0])),
-                );
+                let visible = columns
+                    .iter()
+                    .filter(|one| !one.extra.contains("INVISIBLE"));
+                items.extend(visible.map(|one| identifier(one.name)));
             }
             item => items.push(item.to_owned()),
         }
     }
-    for item in items.iter_mut().filter(|item| floats.contains(item)) {
-        *item = format!("{item} + 0e0 AS {item}");
+    for item in &mut items {
+        if let Some(expression) = exact.get(item) {
+            *item = format!("{expression} AS {item}");
+        }
     }
     Some(items.join(", "))
 }
 
 #[test]
-fn floats_are_read_as_doubles_in_each_tools_query() {
+fn values_are_read_exactly_in_each_tools_query() {
     let columns = [
-        ["id", "int", ""],
-        ["a, FROM `b", "float unsigned", ""],
-        ["fixed", "float(7,2)", ""],
-        ["hidden", "float", "INVISIBLE"],
+        ["id", "int", "", ""],
+        ["a, FROM `b", "float unsigned", "", ""],
+        ["fixed", "float(7,2)", "", ""],
+        ["hidden", "float", "", "INVISIBLE"],
+        ["kanji", "varchar(9)", "cp932_japanese_ci", ""],
+        ["text", "text", "utf8mb4_bin", ""],
+        ["blank", "set('','a b')", "gbk_bin", ""],
+        ["plain", "enum('a')", "gbk_bin", ""],
     ];
-    let columns = columns.map(|column| column.map(str::to_owned).to_vec());
+    let columns = columns.map(|[name, kind, collation, extra]| Column {
+        name,
+        kind,
+        collation,
+        extra,
+    });
     let odd = "`a, FROM ``b`";
     for (query, expected) in [
         (
             "* FROM `my t`".to_owned(),
-            format!("`id`, {odd} + 0e0 AS {odd}, `fixed`|`my t`|"),
+            format!(
+                "`id`, {odd} + 0e0 AS {odd}, `fixed`, CONVERT(`kanji` USING binary) AS `kanji`, `text`, \
+                 CAST(`blank` AS UNSIGNED) AS `blank`, `plain`|`my t`|"
+            ),
         ),
         (
             format!("{odd}, `hidden`, row_start FROM `t` FOR SYSTEM_TIME ALL"),

@@ -10,7 +10,7 @@ use std::fmt::Write as _;
 use kingbus_base::reader::Reader;
 use kingbus_base::sql::identifier;
 use kingbus_cdc::snapshot::read_row;
-use kingbus_mysql::InexactColumn;
+use kingbus_mysql::{InexactColumn, has_empty_member};
 use kingbus_rows::sql;
 use kingbus_schema::Name;
 use kingbus_source::Release;
@@ -154,16 +154,19 @@ impl Export {
 }
 
 impl TableExport {
-    fn new(table: &ExportedTable, columns: Vec<[String; 3]>) -> TableExport {
+    fn new(table: &ExportedTable, columns: Vec<[String; 4]>) -> TableExport {
         let (mut names, mut selected, mut literals) = (Vec::new(), Vec::new(), Vec::new());
-        let has = |kinds: &[&str]| columns.iter().any(|[_, kind, _]| kinds.contains(&&**kind));
-        let (has_floats, may_be_inexact) =
-            (has(&["float"]), has(&["float", "json", "enum", "set"]));
-        for [name, kind, charset] in columns {
+        let has = |kinds: &[&str]| columns.iter().any(|[_, kind, ..]| kinds.contains(&&**kind));
+        let (has_floats, may_be_inexact) = (
+            has(&["float"]),
+            has(&["float", "json", "enum", "set", "timestamp"]),
+        );
+        for [name, kind, charset, column_type] in columns {
             let name = identifier(&name);
             let (suffix, literal) = match &*kind {
                 // A DOUBLE is printed with all its digits.
-                "float" | "double" => (" + 0e0", Literal::Number),
+                "float" | "double" => (" * 1e0", Literal::Number),
+                "enum" | "set" if has_empty_member(&column_type) => (" | 0", Literal::Number),
                 "bit" => (" + 0", Literal::Number),
                 "tinyint" | "smallint" | "mediumint" | "int" | "bigint" | "decimal" | "year" => {
                     ("", Literal::Number)
@@ -268,6 +271,8 @@ impl Literal {
                 || bytes.is_ascii() && ["latin1", "ascii"].contains(&charset)
         };
         match (self, str::from_utf8(bytes)) {
+            // An integer has no negative zero.
+            (Literal::Number, Ok("-0")) => *out += "-0e0",
             (Literal::Number, _) => *out += &String::from_utf8_lossy(bytes),
             (Literal::Text, _) => *out += &sql::text(&String::from_utf8_lossy(bytes)),
             (Literal::Encoded(charset), Ok(text)) if is_unicode(charset) => {
@@ -389,16 +394,16 @@ fn expand(
     Ok(tables)
 }
 
-/// Returns the name, type and character set of each column that is not generated.
-fn columns(server: &mut Server<'_>, name: &Name) -> Result<Vec<[String; 3]>, RestoreError> {
+/// Returns the name, data type, character set and full type of each column that is not generated.
+fn columns(server: &mut Server<'_>, name: &Name) -> Result<Vec<[String; 4]>, RestoreError> {
     let rows = server.rows(&format!(
-        "SELECT COLUMN_NAME, DATA_TYPE, CHARACTER_SET_NAME FROM information_schema.columns \
+        "SELECT COLUMN_NAME, DATA_TYPE, CHARACTER_SET_NAME, COLUMN_TYPE FROM information_schema.columns \
          WHERE TABLE_SCHEMA = {} AND TABLE_NAME = {} AND COALESCE(GENERATION_EXPRESSION, '') = '' \
          ORDER BY ORDINAL_POSITION",
         sql::text(&name.0),
         sql::text(&name.1)
     ))?;
-    let columns: Vec<[String; 3]> = rows
+    let columns: Vec<[String; 4]> = rows
         .into_iter()
         .filter_map(|row| row.try_into().ok())
         .collect();
