@@ -161,8 +161,9 @@ pub(crate) fn gap_blocker(executed: &GtidSet, target: &Target) -> Option<String>
     let missing = target.expected.minus(executed).minus(&target.available);
     (!missing.is_empty()).then(|| {
         format!(
-            "Neither the backup nor the nodes or the archive have these transactions: {}. Restore a \
-             backup that contains them.",
+            "Neither the backup nor the nodes or the archive have these transactions: {}. If `kingbus \
+             archive verify` names a corrupt or missing object, put it back. Otherwise restore a backup that \
+             contains them.",
             shown(&missing)
         )
     })

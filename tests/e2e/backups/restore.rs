@@ -210,6 +210,8 @@ fn slow_restore_crosses_an_upgrade_of_the_source_in_two_stages() {
     let name = stage.back_up("");
     let mut spare = stage.empty_server("spare");
     stage.write(&["INSERT INTO shop.orders (item) VALUES ('rice')"]);
+    // This privilege is a syntax error in 8.4.
+    stage.write(&["CREATE USER clerk", "GRANT SET_USER_ID ON *.* TO clerk"]);
     stage.source.upgrade(Version::V8_4);
     stage.write(&["INSERT INTO shop.orders (item) VALUES ('salt')"]);
     let expected = orders(&stage.source);

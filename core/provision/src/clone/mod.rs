@@ -217,6 +217,10 @@ fn run(world: &mut dyn World, server: &Server, statement: &str) -> Result<(), Er
             Ok(())
         }
         Ok(Reply::Error { code, message }) => {
+            world.announce(&format!(
+                "A failed clone can leave empty database directories in the data directory of {server}. \
+                 Remove them before the next attempt, or CREATE DATABASE fails there with error 3678."
+            ));
             Err(SessionError::rejected(server, statement, code, &message).into())
         }
         Ok(Reply::Done | Reply::Rows { .. }) | Err(_) => Ok(()),

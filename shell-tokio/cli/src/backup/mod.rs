@@ -13,6 +13,7 @@ use anyhow::{Result, ensure};
 use clap::Subcommand;
 use kingbus_admin_api::backups::BackupStatus;
 use kingbus_admin_api::binlog::ArchiveStatus;
+use kingbus_api::status::Status;
 use kingbus_archive::{ChoiceError, Contents, LogState, ObjectKind, Recovery, SummaryPolicy};
 use kingbus_archive_storage::{Bucket, Manifests};
 use kingbus_platform::config::units;
@@ -100,12 +101,19 @@ fn list_all(bucket: &Bucket) -> Result<Contents> {
 }
 
 fn list(location: &LocationArgs) -> Result<()> {
-    let contents = list_all(&block_on(location.open())?)?;
+    // The listing must not be older than what the node has purged.
     let node = location.local_status();
-    // The archive shows an abandonment only once it has the markers.
-    let abandoning = node.as_ref().filter(|node| !node.abandonments.is_empty());
+    let contents = list_all(&block_on(location.open())?)?;
+    // Only a node knows of a recent abandonment, and of a gap at the end of the archive. After a disaster,
+    // it may be empty or outdated.
+    let has_all = |node: &Status| {
+        let mut backups = contents.backups().finished().iter();
+        backups.all(|listed| node.executed.contains_set(listed.backup.latest_gtids()))
+    };
+    let informed = (node.as_ref())
+        .filter(|node| !node.abandonments.is_empty() || node.serving && has_all(node));
     let mut status = ArchiveStatus::default();
-    status.add_backups(&contents, abandoning.map(LogState::from).as_ref());
+    status.add_backups(&contents, informed.map(LogState::from).as_ref());
     if let Some(version) = node.and_then(|node| node.source.version) {
         status.note_upgrade(&contents, &version);
     }

@@ -57,6 +57,8 @@ pub(crate) struct Job<'a> {
     pub(super) backup: Option<Arc<Backup>>,
     /// Why that backup may not have the source's rows.
     pub(super) doubts: Vec<String>,
+    /// Whether the server applies binlog before it is upgraded.
+    pub(super) has_first_stage: bool,
 }
 
 impl Access {
@@ -118,15 +120,30 @@ impl<'a> Job<'a> {
             executed,
             backup: None,
             doubts: Vec::new(),
+            has_first_stage: false,
         })
     }
 
-    /// Returns the series that the binlog needs, if that is later than the backup's. The job can then only
-    /// load the backup.
-    pub(super) fn stop_for_upgrade(&mut self, backup: &Backup) -> Option<String> {
-        let series = self.target.upgrade_after(release_of(backup))?;
-        self.target.release = None;
-        Some(series)
+    /// Returns the series that the binlog needs, if that is later than the backup's. The job then ends where
+    /// that binlog starts, because a later series can reject statements of the earlier one.
+    pub(super) fn stop_for_upgrade(&mut self, backup: &Backup) -> Result<Option<String>> {
+        let (client, release) = (&self.access.client, release_of(backup));
+        let Some(series) = self.target.upgrade_after(release) else {
+            return Ok(None);
+        };
+        self.target.check_way_from(&backup.gtids)?;
+        let point = target::before_upgrade(client, &backup.gtids, release)?;
+        let source_variables = std::mem::take(&mut self.target.source_variables);
+        if point.executed.contains_set(backup.latest_gtids())
+            && self.point.executed.contains_set(&point.executed)
+        {
+            self.target = target::target(client, &point, &backup.gtids)?;
+            self.point = point;
+        }
+        self.target.source_variables = source_variables;
+        self.has_first_stage = self.target.upgrade_after(release).is_none();
+        self.target.release = self.target.release.filter(|_| self.has_first_stage);
+        Ok(Some(series))
     }
 
     /// Fails unless this dump or clone can be loaded into the server, and rolled forward.

@@ -164,16 +164,16 @@ impl RestoreArgs {
         )?;
         job.backup = Some(backup.clone());
         job.doubts = doubts;
-        let next_stage = job.stop_for_upgrade(&backup).map(|series| {
+        let next_stage = job.stop_for_upgrade(&backup)?.map(|series| {
             format!(
-                "The binlog after this backup needs version {series}. Stop the server, and start {series} on \
+                "The later binlog needs version {series}. Stop the server, and start {series} on \
                  its data directory, one series at a time. Then run this command again {}.",
                 job.resume_options()
             )
         });
         if let Some(text) = &next_stage {
             note(&format!(
-                "This restore has two stages, and first only loads the backup. {text}"
+                "This restore has two stages, and the first ends at the upgrade of the source. {text}"
             ));
         }
         job.check_load(&bucket, &backup)?;
@@ -203,6 +203,10 @@ impl RestoreArgs {
         job.load(&bucket, &backup)?;
         note(&format!("Loaded {}.", backup.name));
         if let Some(text) = next_stage {
+            if job.has_first_stage {
+                job.check()?;
+                job.roll_forward()?;
+            }
             return Err(Incomplete(format!("The server is not at the target yet. {text}")).into());
         }
         job.check().with_context(|| {

@@ -1,6 +1,6 @@
 //! Asks a node for the target of a restore, and for the binlog that leads to it.
 
-use anyhow::{Result, anyhow, ensure};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use kingbus_admin_api::binlog::{RestorePoint, WantedPoint};
 use kingbus_admin_api::endpoints;
 use kingbus_api::input::position::Position;
@@ -81,6 +81,30 @@ pub(super) fn target(client: &Client, point: &RestorePoint, executed: &GtidSet) 
         ..Target::default()
     };
     Ok(target.without(&abandoned))
+}
+
+/// Returns the point at which the binlog after a backup changes to a later release series.
+pub(super) fn before_upgrade(
+    client: &Client,
+    executed: &GtidSet,
+    release: Release,
+) -> Result<RestorePoint> {
+    let files = files_after(client, executed)?;
+    let (mut older, mut newer) = (0, files.len().saturating_sub(1));
+    while older < newer {
+        let middle = older.midpoint(newer);
+        if release_of(client, &files[middle])?.0[..2] > release.0[..2] {
+            newer = middle;
+        } else {
+            older = middle + 1;
+        }
+    }
+    let name = files
+        .get(newer)
+        .context("There is no binlog after the backup.")?
+        .name
+        .clone();
+    Ok(before(client, &Position::File { name, offset: None })?)
 }
 
 /// Reads the version of the server that wrote a file from its first event.
