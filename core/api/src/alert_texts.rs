@@ -379,10 +379,10 @@ impl Kind {
                 Critical,
                 "Writes to a server other than the source are not replicated, and the servers diverge.",
                 "Run `SET GLOBAL super_read_only = ON` (MariaDB: `read_only`) on every server except the \
-                 source, unless this alert says otherwise. With `kingbus failover enable --promote`, kingbus does this itself, unless the \
-                 server is unrelated or being reloaded. For a reload, run `kingbus candidates maintenance` \
-                 instead. If commits wait for semi-sync there, stop the server with SIGKILL: a clean \
-                 shutdown would acknowledge them.",
+                 source, unless this alert says otherwise. With `kingbus failover enable --promote`, kingbus \
+                 does this itself, unless the server is unrelated or being reloaded. For a reload, run \
+                 `kingbus candidates maintenance` instead. If commits wait for semi-sync there, stop the \
+                 server with SIGKILL: a clean shutdown would acknowledge them.",
             ),
             Kind::NoWritable => (
                 "no-writable-server",

@@ -55,8 +55,8 @@ pub enum Inexactness {
 }
 
 impl Session<'_> {
-    /// Checks the tables that `is_wanted` selects. It reads those with JSON columns, or with generated ones that
-    /// depend on the time zone, up to the first value that would change.
+    /// Checks the tables that `is_wanted` selects. It reads those with JSON columns, or with generated ones
+    /// that depend on the time zone, up to the first value that would change.
     pub fn inexact_columns(
         &mut self,
         seen: &Observation,

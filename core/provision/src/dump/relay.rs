@@ -1,7 +1,7 @@
 //! Stands between a dump tool and its server, so that every version of the tool gets a session of kingbus.
 //!
-//! The tools have no way to override a server's settings, print a `FLOAT` with six digits, convert all text to
-//! Unicode, and take their lock whatever is running. Some read the GTIDs only after the rows.
+//! The tools have no way to override a server's settings, print a `FLOAT` with six digits, convert all text
+//! to Unicode, and take their lock whatever is running. Some read the GTIDs only after the rows.
 
 use std::collections::BTreeMap;
 
