@@ -126,23 +126,26 @@ impl<'a> Job<'a> {
 
     /// Returns the series that the binlog needs, if that is later than the backup's. The job then ends where
     /// that binlog starts, because a later series can reject statements of the earlier one.
-    pub(super) fn stop_for_upgrade(&mut self, backup: &Backup) -> Result<Option<String>> {
-        let (client, release) = (&self.access.client, release_of(backup));
+    pub(super) fn stop_for_upgrade(
+        &mut self,
+        backup: &Backup,
+        channel: &ChannelArgs,
+        node: &NodeArgs,
+    ) -> Result<Option<String>> {
+        let release = release_of(backup);
         let Some(series) = self.target.upgrade_after(release) else {
             return Ok(None);
         };
         self.target.check_way_from(&backup.gtids)?;
-        let point = target::before_upgrade(client, &backup.gtids, release)?;
-        let source_variables = std::mem::take(&mut self.target.source_variables);
-        if point.executed.contains_set(backup.latest_gtids())
-            && self.point.executed.contains_set(&point.executed)
-        {
-            self.target = target::target(client, &point, &backup.gtids)?;
-            self.point = point;
+        let point = target::before_upgrade(&self.access.client, &backup.gtids, release)?;
+        // A replica of the old series can have been backed up after the upgrade.
+        self.has_first_stage = point.executed.contains_set(backup.latest_gtids());
+        if self.has_first_stage {
+            let first = Job::new(self.access, point, backup.gtids.clone(), channel, node)?;
+            (self.point, self.target, self.settings) = (first.point, first.target, first.settings);
+        } else {
+            self.target.release = None;
         }
-        self.target.source_variables = source_variables;
-        self.has_first_stage = self.target.upgrade_after(release).is_none();
-        self.target.release = self.target.release.filter(|_| self.has_first_stage);
         Ok(Some(series))
     }
 

@@ -164,7 +164,7 @@ impl RestoreArgs {
         )?;
         job.backup = Some(backup.clone());
         job.doubts = doubts;
-        let next_stage = job.stop_for_upgrade(&backup)?.map(|series| {
+        let next_stage = job.stop_for_upgrade(&backup, &self.channel, &self.node)?.map(|series| {
             format!(
                 "The later binlog needs version {series}. Stop the server, and start {series} on \
                  its data directory, one series at a time. Then run this command again {}.",
