@@ -14,7 +14,7 @@ use kingbus_schema::Name;
 
 use crate::comparison::{Leftover, Swept};
 use crate::headers::Headers;
-use crate::outbox::{Advance, Outbox};
+use crate::queue::{Advance, Queue};
 use crate::reads::Reads;
 use crate::worker::{Assignment, End};
 use crate::{Config, OnStale, Partition, Record, RecordKind, Route};
@@ -85,10 +85,10 @@ impl Intake {
         &mut self,
         event: Event,
         stored: &Assignment,
-        outbox: &mut Outbox,
+        queue: &mut Queue,
     ) -> Result<(), End> {
         match event {
-            Event::Change(change) => self.change(change, &stored.delivery, outbox)?,
+            Event::Change(change) => self.change(change, &stored.delivery, queue)?,
             Event::Boundary {
                 scn,
                 progress,
@@ -105,13 +105,13 @@ impl Intake {
                 }
                 self.reads.queue(milestones)?;
                 self.boundary = Some(progress);
-                self.resume(stored, outbox);
+                self.resume(stored, queue);
             }
             Event::Stale {
                 scn,
                 tables,
                 reason,
-            } => self.mark(tables, reason, scn, outbox),
+            } => self.mark(tables, reason, scn, queue),
             Event::Lost {
                 scn,
                 tables,
@@ -137,12 +137,12 @@ impl Intake {
                         obstacle: Some(obstacle),
                     });
                 }
-                self.mark(tables, StaleReason::Skipped, scn, outbox);
+                self.mark(tables, StaleReason::Skipped, scn, queue);
             }
             Event::ColumnRules(rules) => self.reads.read_back.set_column_rules(rules),
             Event::AwaitingSchema(_) => {}
             Event::MissesCascades(misses) => {
-                outbox.push_advance(self.advance(vec![DeliveryChange::SetMissesCascades(misses)]))
+                queue.push_advance(self.advance(vec![DeliveryChange::SetMissesCascades(misses)]))
             }
             Event::Warning(text) => self.warning = Some(text),
             Event::SnapshotWaiting(text) => self.snapshot_delay = Some(text),
@@ -152,13 +152,13 @@ impl Intake {
     }
 
     /// Continues with the current boundary. Its progress is stored only with the results of all milestones.
-    pub(crate) fn resume(&mut self, stored: &Assignment, outbox: &mut Outbox) {
+    pub(crate) fn resume(&mut self, stored: &Assignment, queue: &mut Queue) {
         if !self.is_waiting() {
             return;
         }
-        let changes = self.reads.take(self.scn, stored, outbox);
+        let changes = self.reads.take(self.scn, stored, queue);
         let progress = self.boundary.take_if(|_| changes.is_some()).flatten();
-        outbox.push_advance(Advance {
+        queue.push_advance(Advance {
             is_boundary: true,
             progress,
             ..self.advance(changes.unwrap_or_default())
@@ -169,7 +169,7 @@ impl Intake {
         &mut self,
         result: Result<Swept, String>,
         stored: &Assignment,
-        outbox: &mut Outbox,
+        queue: &mut Queue,
     ) {
         let leftovers = match result {
             Ok(Swept::Leftovers(leftovers)) => leftovers,
@@ -204,20 +204,15 @@ impl Intake {
                 avro_schema: None,
                 headers: self.headers.of_record(Vec::new(), None),
             };
-            self.push(record, outbox);
-            outbox.push_advance(Advance {
+            self.push(record, queue);
+            queue.push_advance(Advance {
                 is_boundary: true,
                 ..self.advance(Vec::new())
             });
         }
     }
 
-    fn change(
-        &mut self,
-        change: Change,
-        stored: &Delivery,
-        outbox: &mut Outbox,
-    ) -> Result<(), End> {
+    fn change(&mut self, change: Change, stored: &Delivery, queue: &mut Queue) -> Result<(), End> {
         let Change {
             kind,
             scn,
@@ -244,12 +239,12 @@ impl Intake {
                 TableSet::Table(Name::clone(&change.table)),
                 reason,
                 scn,
-                outbox,
+                queue,
             );
         }
         let is_unwanted = kind == ChangeKind::Notice && !self.config.policy.sends_ddl;
         if !is_withheld && !is_unwanted {
-            self.push_records(change, outbox);
+            self.push_records(change, queue);
         }
         if kind != ChangeKind::Read {
             assert!(
@@ -258,7 +253,7 @@ impl Intake {
             );
             self.scn = Scn(scn.0 - 1);
             self.lines = line;
-            outbox.push_advance(self.advance(Vec::new()));
+            queue.push_advance(self.advance(Vec::new()));
         }
         Ok(())
     }
@@ -282,7 +277,7 @@ impl Intake {
         })
     }
 
-    fn push_records(&mut self, change: Change, outbox: &mut Outbox) {
+    fn push_records(&mut self, change: Change, queue: &mut Queue) {
         let Change {
             table,
             scn,
@@ -319,11 +314,11 @@ impl Intake {
             avro_schema,
             headers,
         };
-        self.push(record, outbox);
+        self.push(record, queue);
     }
 
     /// Adds a delete's tombstone.
-    fn push(&self, record: Record, outbox: &mut Outbox) {
+    fn push(&self, record: Record, queue: &mut Queue) {
         let is_delete = matches!(record.kind, RecordKind::Delete | RecordKind::Leftover);
         let has_tombstones = self
             .config
@@ -331,14 +326,14 @@ impl Intake {
             .as_ref()
             .is_some_and(|topics| topics.has_tombstones);
         if has_tombstones && is_delete && !record.key.is_empty() {
-            outbox.push(record.clone());
-            outbox.push(Record {
+            queue.push(record.clone());
+            queue.push(Record {
                 id: format!("{}/tombstone", record.id),
                 value: Bytes::new(),
                 ..record
             });
         } else {
-            outbox.push(record);
+            queue.push(record);
         }
     }
 
@@ -353,7 +348,7 @@ impl Intake {
         route.clone()
     }
 
-    fn mark(&mut self, tables: TableSet, reason: StaleReason, scn: Scn, outbox: &mut Outbox) {
+    fn mark(&mut self, tables: TableSet, reason: StaleReason, scn: Scn, queue: &mut Queue) {
         if self.config.policy.on_stale.omits(&tables, reason) {
             return;
         }
@@ -363,7 +358,7 @@ impl Intake {
             scn,
         };
         self.reads.note_mark(&mark);
-        outbox.push_advance(self.advance(vec![mark]));
+        queue.push_advance(self.advance(vec![mark]));
     }
 
     fn advance(&self, changes: Vec<DeliveryChange>) -> Advance {

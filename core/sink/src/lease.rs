@@ -9,7 +9,7 @@
 use kingbus_api::stream_position::StreamPosition;
 use kingbus_log::state::delivery::DeliveryChange;
 
-use crate::outbox::Advance;
+use crate::queue::Advance;
 
 pub const LEASE_MS: u64 = 3_000;
 /// A request that its sender has given up is assumed to take effect within this time, or never.

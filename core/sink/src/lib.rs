@@ -1,7 +1,7 @@
 //! Decides what a sink sends, when it may send, and what it stores about its destination.
 //!
 //! ```text
-//! change stream ──events──> Intake ──> Outbox ──batches──> Kafka or a webhook
+//! change stream ──events──> Intake ──> Queue ───batches──> Kafka or a webhook
 //!       ^                                │ acknowledged
 //!       │ snapshot jobs                  v
 //!    Repairs <──stale tables── Raft log <──position and table states── Lease
@@ -22,8 +22,8 @@ mod intake;
 pub mod kafka;
 mod lease;
 pub mod needs;
-mod outbox;
 mod position_record;
+mod queue;
 mod read_back;
 mod reads;
 mod record;

@@ -1,6 +1,6 @@
 //! Tracks the one [comparison](crate::comparison) that a sink has at a time.
 //!
-//! The topic is loaded and swept only while the outbox is empty and the stream waits. The comparison thus
+//! The topic is loaded and swept only while the queue is empty and the stream waits. The comparison thus
 //! sees every record, either in the topic or on its way there.
 
 use std::sync::Arc;
@@ -61,7 +61,7 @@ impl ReadBack {
         matches!(self.stage(), Some(Stage::Loading | Stage::Sweeping))
     }
 
-    /// Returns the call that is due. The outbox must be empty.
+    /// Returns the call that is due. The queue must be empty.
     pub(crate) fn call(&mut self, scn: Scn) -> Option<Output> {
         let (request, stage) = self.comparison.as_mut()?;
         let (next, output) = match stage {

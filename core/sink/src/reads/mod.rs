@@ -22,7 +22,7 @@ use kingbus_schema::{Name, Selection};
 use serde_json::json;
 
 use crate::comparison::Purpose;
-use crate::outbox::Outbox;
+use crate::queue::Queue;
 use crate::read_back::ReadBack;
 use crate::tables::selection_of;
 use crate::worker::{Assignment, End, shortened};
@@ -34,7 +34,7 @@ const KEYLESS_TABLES_MAX: usize = 4_096;
 pub(crate) struct Reads {
     config: Arc<Config>,
     sink_id: u64,
-    /// Has the reads as they will be stored once the outbox is empty.
+    /// Has the reads as they will be stored once the queue is empty.
     projected: Delivery,
     /// Those of the current boundary that are left.
     milestones: VecDeque<Milestone>,
@@ -117,7 +117,7 @@ impl Reads {
         &mut self,
         scn: Scn,
         stored: &Assignment,
-        outbox: &mut Outbox,
+        queue: &mut Queue,
     ) -> Option<Vec<DeliveryChange>> {
         // An operator's snapshot can take the place of an equal job.
         if !stored.requests.is_empty() {
@@ -134,7 +134,7 @@ impl Reads {
         for marker in self.markers.drain(..) {
             // A group's marker would go to the DDL topic.
             if marker.tables.table().is_some() || self.config.policy.sends_ddl {
-                outbox.push(marker.record(scn, &self.config));
+                queue.push(marker.record(scn, &self.config));
             }
         }
         Some(std::mem::take(&mut self.changes))

@@ -1,4 +1,4 @@
-//! Moves events through the outbox to the destination, and decides what follows a rejected record.
+//! Moves events through the queue to the destination, and decides what follows a rejected record.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use super::{Assignment, End, FenceError, Output};
 use crate::comparison::Swept;
 use crate::intake::Intake;
 use crate::lease::{Acknowledged, Lease};
-use crate::outbox::{Next, Outbox};
+use crate::queue::{Next, Queue};
 use crate::reads::Reads;
 use crate::repairs::Repairs;
 use crate::topic_watch::TopicWatch;
@@ -30,7 +30,7 @@ pub(super) struct Pipeline {
     /// The events that wait for a comparison.
     held: VecDeque<Event>,
     intake: Intake,
-    outbox: Outbox,
+    queue: Queue,
     producer: Producer,
     topics: TopicWatch,
     opened_ms: u64,
@@ -63,7 +63,7 @@ impl Pipeline {
             held: VecDeque::new(),
             topics: TopicWatch::new(claimed),
             intake: Intake::new(config.clone(), claimed, reads),
-            outbox: Outbox::new(&config),
+            queue: Queue::new(&config),
             producer: Producer::new(&config, claimed, lease),
             config,
             opened_ms: now_ms,
@@ -98,15 +98,15 @@ impl Pipeline {
     }
 
     pub(super) fn share_memory(&mut self, kafka_sinks: usize) {
-        self.outbox.share_memory(kafka_sinks);
+        self.queue.share_memory(kafka_sinks);
     }
 
     pub(super) fn wants_events(&self) -> bool {
-        self.end.is_none() && !self.outbox.is_full() && !self.intake.is_waiting()
+        self.end.is_none() && !self.queue.is_full() && !self.intake.is_waiting()
     }
 
     pub(super) fn has_records(&self, now_ms: u64) -> bool {
-        self.producer.is_ready() && self.outbox.is_due(now_ms)
+        self.producer.is_ready() && self.queue.is_due(now_ms)
     }
 
     pub(super) fn take(
@@ -136,7 +136,7 @@ impl Pipeline {
         stored: &Assignment,
         activity: &mut Activity,
     ) {
-        self.intake.swept(result, stored, &mut self.outbox);
+        self.intake.swept(result, stored, &mut self.queue);
         self.take_held(stored, activity);
     }
 
@@ -152,7 +152,7 @@ impl Pipeline {
     }
 
     fn take_held(&mut self, stored: &Assignment, activity: &mut Activity) {
-        self.intake.resume(stored, &mut self.outbox);
+        self.intake.resume(stored, &mut self.queue);
         while !self.intake.is_waiting()
             && let Some(event) = self.held.pop_front()
         {
@@ -163,12 +163,12 @@ impl Pipeline {
                     "it is waiting for table definitions from the source: {cause}"
                 ));
             }
-            if let Err(end) = self.intake.take(event, stored, &mut self.outbox) {
+            if let Err(end) = self.intake.take(event, stored, &mut self.queue) {
                 self.end = Some(end);
                 self.held.clear();
             }
         }
-        self.outbox
+        self.queue
             .set_compared(self.intake.reads().read_back.is_loaded());
         for notice in self.intake.reads().take_notices() {
             activity.warn(&notice);
@@ -189,7 +189,7 @@ impl Pipeline {
             return Ok(());
         }
         while !lease.is_full()
-            && let Some(advance) = self.outbox.pop_advance()
+            && let Some(advance) = self.queue.pop_advance()
         {
             lease.advance(advance);
         }
@@ -199,7 +199,7 @@ impl Pipeline {
                 lease.add(DeliveryChange::SetObstacle(None));
             }
         }
-        if self.outbox.is_drained() {
+        if self.queue.is_drained() {
             if let Some(end) = self.end.take() {
                 return Err(end);
             }
@@ -232,7 +232,7 @@ impl Pipeline {
         }
         self.producer.fence_if_due(now_ms, activity);
         // Fencing has ended the transactions of earlier producers.
-        if self.outbox.is_empty() && self.producer.is_ready() {
+        if self.queue.is_empty() && self.producer.is_ready() {
             activity
                 .outputs
                 .extend(self.intake.reads().read_back.call(lease.position().scn));
@@ -248,10 +248,10 @@ impl Pipeline {
         if !lease.try_send(is_transaction, now_ms) {
             return;
         }
-        let mut batch = self.outbox.start_batch(is_transaction, now_ms);
+        let mut batch = self.queue.start_batch(is_transaction, now_ms);
         if self.producer.is_exactly_once() {
             let mut reached = Acknowledged::at(lease.position().clone());
-            for advance in self.outbox.batch_advances() {
+            for advance in self.queue.batch_advances() {
                 reached.advance(advance.clone());
             }
             batch.position_record = Some(self.producer.position_record(reached, &self.config));
@@ -276,9 +276,9 @@ impl Pipeline {
         activity: &mut Activity,
     ) -> Result<(), End> {
         let has_committed = outcome.is_ok() && self.producer.is_exactly_once();
-        let committed_advances = has_committed.then(|| self.outbox.batch_advances().count());
-        let has_dead_letter = self.outbox.starts_with_dead_letter();
-        let (acknowledged, next) = self.outbox.finish_batch(outcome, now_ms);
+        let committed_advances = has_committed.then(|| self.queue.batch_advances().count());
+        let has_dead_letter = self.queue.starts_with_dead_letter();
+        let (acknowledged, next) = self.queue.finish_batch(outcome, now_ms);
         debug!(
             sink = activity.name,
             acknowledged,
@@ -291,7 +291,7 @@ impl Pipeline {
         // What has committed together is stored together, even if the lease is full.
         if let Some(count) = committed_advances {
             for _ in 0..count {
-                lease.advance(self.outbox.pop_advance().expect("its records are done"));
+                lease.advance(self.queue.pop_advance().expect("its records are done"));
             }
             self.producer.committed(lease);
         }
@@ -333,7 +333,7 @@ impl Pipeline {
         let policy = &self.config.policy;
         let unfinished = stored.jobs().count();
         let is_reading = unfinished > 0 && stored.delivery.snapshot_error.is_none();
-        let is_busy = self.intake.is_waiting() || self.outbox.is_retrying();
+        let is_busy = self.intake.is_waiting() || self.queue.is_retrying();
         if is_reading || is_busy || unfinished != self.intake.jobs() {
             return;
         }
@@ -365,7 +365,7 @@ impl Pipeline {
         };
         if stored.skipped.contains(&obstacle) {
             activity.warn(&format!("skips a record: {text}"));
-            self.outbox.skip_suspect();
+            self.queue.skip_suspect();
             if let Some(mark) = self.intake.reads().lose(record) {
                 lease.add(mark);
             }
@@ -405,7 +405,7 @@ impl Pipeline {
             (Some(_), Some(topic)) => {
                 activity.warn(&format!("sends a dead letter: {text}"));
                 lease.add(DeliveryChange::SetDeadLetter(Some(shortened(&text))));
-                self.outbox.replace_rejected(record.dead_letter(
+                self.queue.replace_rejected(record.dead_letter(
                     topic,
                     cause,
                     config.producer.record_bytes_max,
@@ -426,7 +426,7 @@ impl Pipeline {
             }
             (Some(_), None) => format!(". {}", config.skip_advice()),
         };
-        self.outbox.replace_rejected(record);
+        self.queue.replace_rejected(record);
         Err(End::Failed {
             text: format!("{text}. Make the destination accept it{advice}"),
             obstacle,

@@ -16,7 +16,7 @@ use crate::{Batch, Config, Failure, Guarantee, Outcome, Record, RecordKind};
 const BATCH_BYTES_MAX: usize = 512 << 10;
 /// A Kafka transaction waits for several round trips, however large it is.
 const KAFKA_BATCH_BYTES_MAX: usize = 16 << 20;
-/// A node's Kafka sinks share this, because an outage fills all their outboxes at once.
+/// A node's Kafka sinks share this, because an outage fills all their queues at once.
 const KAFKA_BATCHES_BYTES_MAX: usize = 64 << 20;
 /// A comparison removes most rows from a batch, so a larger one would only take memory.
 const COMPARED_BATCH_BYTES_MAX: usize = 2 << 20;
@@ -37,7 +37,7 @@ pub(crate) enum Next {
     Retry(String),
     /// The same, and it has only this record, which keeps failing.
     RetrySuspect(Record, String),
-    /// This record was rejected on its own, and has been removed from the outbox.
+    /// This record was rejected on its own, and has been removed from the queue.
     Rejected(Record, String),
     Stop(String),
 }
@@ -55,7 +55,7 @@ pub(crate) struct Advance {
 }
 
 #[derive(Debug)]
-pub(crate) struct Outbox {
+pub(crate) struct Queue {
     records: VecDeque<Record>,
     /// Each with the number of records before it, including those that are done.
     advances: VecDeque<(u64, Advance)>,
@@ -85,9 +85,9 @@ pub(crate) struct Outbox {
     retry_ms: u64,
 }
 
-impl Outbox {
-    pub(crate) fn new(config: &Config) -> Outbox {
-        Outbox {
+impl Queue {
+    pub(crate) fn new(config: &Config) -> Queue {
+        Queue {
             records: VecDeque::new(),
             advances: VecDeque::new(),
             records_done: 0,
