@@ -509,7 +509,7 @@ impl Kind {
                 "sink-dead-letters",
                 Warning,
                 "Kafka has rejected records, so they are missing from their topics.",
-                "Read the dead-letter topic, fix the cause, and run `kingbus sinks ack NAME`.",
+                "Read the dead-letter topic, fix the cause, and run `kingbus sinks ack NAME --dead-letters`.",
             ),
             Kind::CdcUnsafe => (
                 "cdc-unsafe",

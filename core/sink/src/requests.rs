@@ -194,6 +194,14 @@ pub fn acknowledge(
     })
 }
 
+/// Acknowledges the dead letters, and nothing else.
+pub fn acknowledge_dead_letters() -> SinkUpdate {
+    SinkUpdate {
+        delivery: vec![DeliveryChange::SetDeadLetter(None)],
+        ..SinkUpdate::default()
+    }
+}
+
 /// Has these stale tables read again. Unlike a snapshot request, it never adds tables to the sink.
 ///
 /// A table that is named without wildcards need not be stale: a comparison or the operator may have found

@@ -223,6 +223,10 @@ pub struct SinkDetails {
 pub struct StaleSelection {
     /// Table patterns; defaults to all.
     pub tables: Option<String>,
+    /// For an acknowledgement, instead of `tables`: only the dead letters.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    #[cfg_attr(feature = "schema", schemars(!skip_serializing_if))]
+    pub dead_letters: bool,
 }
 
 /// The table to compare with its topic.

@@ -242,9 +242,14 @@ pub(crate) async fn acknowledge(
     Path(name): Path<String>,
     body: JsonBody<StaleSelection>,
 ) -> Result<Json<Done>, Failure> {
-    let tables = stale_selection(&body)?;
     let (stored, config) = load(&port, &name).await?;
-    let update = requests::acknowledge(&stored, &config, tables)?;
+    let update = match body.parse()? {
+        StaleSelection {
+            tables: None,
+            dead_letters: true,
+        } => requests::acknowledge_dead_letters(),
+        _ => requests::acknowledge(&stored, &config, stale_selection(&body)?)?,
+    };
     port.change_cdc(CdcChange::UpdateSink(name, update)).await
 }
 
@@ -292,7 +297,13 @@ async fn require_query_server(port: &Port) -> Result<(), Refusal> {
 }
 
 fn stale_selection(body: &JsonBody<StaleSelection>) -> Result<Selection, Failure> {
-    let patterns = body.parse()?.tables;
+    let StaleSelection {
+        tables: patterns,
+        dead_letters,
+    } = body.parse()?;
+    if dead_letters {
+        return Err("dead_letters: applies only to an acknowledgement without tables".into());
+    }
     let selection = inspection::tables(patterns.as_deref())?;
     if patterns.is_some() && selection.is_all() {
         return Err("tables: is empty. Leave it out for all stale tables".into());

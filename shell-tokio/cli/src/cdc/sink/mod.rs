@@ -90,7 +90,13 @@ pub(crate) enum SinkCommand {
         dry_run: bool,
     },
     /// Acknowledge stale tables and dead letters, once you have repaired or accepted the difference
-    Ack(StaleArgs),
+    Ack {
+        #[command(flatten)]
+        stale: StaleArgs,
+        /// Acknowledge only the dead letters. Stale tables stay stale
+        #[arg(long, conflicts_with = "tables")]
+        dead_letters: bool,
+    },
     /// Remove a sink and its position. Topics are kept
     Remove {
         #[command(flatten)]
@@ -215,7 +221,23 @@ impl SinkCommand {
                 stale,
                 dry_run: false,
             } => stale.repair(),
-            SinkCommand::Ack(stale) => stale.acknowledge(),
+            SinkCommand::Ack {
+                stale,
+                dead_letters: true,
+            } => {
+                let body = StaleSelection {
+                    tables: None,
+                    dead_letters: true,
+                };
+                let request = endpoints::ACKNOWLEDGE_STALE.body(&body);
+                stale
+                    .sink
+                    .change(request, "Acknowledged the dead letters of")
+            }
+            SinkCommand::Ack {
+                stale,
+                dead_letters: false,
+            } => stale.acknowledge(),
             SinkCommand::Remove { sink, confirm } => match confirm
                 .proceed("Remove it?", || sink.standing("Its position will be lost."))?
             {
@@ -316,6 +338,7 @@ impl StaleArgs {
             &endpoint
                 .body(&StaleSelection {
                     tables: self.tables,
+                    dead_letters: false,
                 })
                 .of(name),
         )?;
