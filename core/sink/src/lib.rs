@@ -39,7 +39,7 @@ pub mod worker;
 pub use batch::{Batch, Failure, Outcome};
 pub use config::{
     AvroNames, Config, Guarantee, OnReject, OnStale, Policy, ProducerConfig, Properties,
-    StaleRules, TopicRole, Topics, check_name, initialize, merge, without_secrets,
+    StaleRules, TopicRole, Topics, check_name, declare_tables, initialize, merge, without_secrets,
 };
 pub use lease::{LEASE_MS, TRANSIT_MS_MAX};
 pub use record::{Header, Partition, Record, RecordKind, Route};

@@ -204,7 +204,7 @@ pub struct SinkDetails {
     pub position: String,
     /// Progress of its snapshot, if it has had one.
     pub snapshot: Option<String>,
-    /// The patterns that `kingbus consumers snapshot` has added to its tables.
+    /// The patterns that `kingbus consumers snapshot` has added. `settings.tables` includes them.
     pub added_tables: Vec<String>,
     /// The state of each table that the schema history knows, and of all stale ones.
     #[serde(default)]

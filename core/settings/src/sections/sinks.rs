@@ -2,7 +2,7 @@
 
 use kingbus_api::sink_settings::SinkSettings;
 use kingbus_base::invalid::InvalidValue;
-use kingbus_sink::{Config, check_name, initialize, merge};
+use kingbus_sink::{Config, check_name, declare_tables, initialize, merge};
 use serde_json::{Value, json};
 
 use super::{Edit, Resolved, missing_secret, values};
@@ -17,7 +17,12 @@ pub(super) fn stored(state: &State<'_>) -> Result<Vec<(Section, Values)>, Invali
     let sections = state.catalog.cdc.sinks.iter().map(|(name, sink)| {
         let text = state.secrets.open(&sink.definition.settings);
         let settings = text.and_then(|text| serde_json::from_str(&text).ok());
-        let config = settings.and_then(|settings| Config::new(name, settings).ok());
+        let config = settings.and_then(|mut settings| {
+            if let Some(consumer) = state.catalog.cdc.consumers.get(name) {
+                declare_tables(&mut settings, &consumer.tables);
+            }
+            Config::new(name, settings).ok()
+        });
         let config = config.ok_or_else(|| {
             InvalidValue::new(format!(
                 "The settings of the sink '{name}' cannot be read. See `kingbus sinks show {name}`."

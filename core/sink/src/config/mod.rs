@@ -6,6 +6,7 @@ mod stale_rules;
 mod stream;
 mod topics;
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
@@ -25,6 +26,7 @@ pub use self::stream::AvroNames;
 use self::stream::{is_avro, stream_options};
 pub use self::topics::Topics;
 use self::topics::{check_lengths, is_legal};
+use crate::tables::selection_of;
 use crate::worker::Assignment;
 use crate::{Partition, Route};
 
@@ -163,6 +165,21 @@ pub fn without_secrets(settings: &SinkSettings, destination: &str) -> SinkSettin
         url: settings.url.as_ref().map(|_| destination.to_owned()),
         headers,
         ..from_given(public)
+    }
+}
+
+/// Adds the patterns that snapshot requests have put into a sink to its `tables`.
+pub fn declare_tables(settings: &mut SinkSettings, added: &BTreeSet<String>) {
+    let Some(tables) = &mut settings.tables else {
+        return;
+    };
+    for patterns in added {
+        let declared = selection_of(tables);
+        let mut widened = declared.clone();
+        widened.widen(selection_of(patterns));
+        if !widened.gained_over(&declared).is_empty() {
+            *tables = format!("{},{patterns}", tables.trim_end_matches([',', ' ']));
+        }
     }
 }
 
@@ -310,6 +327,20 @@ mod tests {
             json!(given(&webhook)),
             json!({ "url": "http://h/", "tables": "shop.*" })
         );
+    }
+
+    #[test]
+    fn tables_from_snapshot_requests_are_declared_once() {
+        let added = BTreeSet::from(["shop.a", "shop.leads"].map(str::to_owned));
+        for (tables, declared) in [
+            ("shop.a", "shop.a,shop.leads"),
+            ("shop.*", "shop.*"),
+            ("!crm.*", "!crm.*"),
+        ] {
+            let mut stored = settings(json!({ "tables": tables }));
+            declare_tables(&mut stored, &added);
+            assert_eq!(stored.tables.as_deref(), Some(declared));
+        }
     }
 
     #[test]

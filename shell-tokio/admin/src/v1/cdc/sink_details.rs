@@ -8,7 +8,7 @@ use kingbus_mysql::Observation;
 use kingbus_schema::SourceTraits;
 use kingbus_sink::risks::{self, Evidence, Risk};
 use kingbus_sink::worker::Assignment;
-use kingbus_sink::{Config, tables};
+use kingbus_sink::{Config, declare_tables, tables};
 
 use crate::Port;
 
@@ -67,6 +67,8 @@ pub(crate) async fn describe(
         .into_iter()
         .flatten()
         .map(|known| (known.database, known.table));
+    let mut settings = kingbus_sink::without_secrets(&config.settings, &status.destination);
+    declare_tables(&mut settings, &stored.added_tables);
     Ok(SinkDetails {
         tables: tables::as_known(tables::list(&stored, names), &status),
         warnings: risks.into_iter().map(Risk::into_text).collect(),
@@ -81,7 +83,7 @@ pub(crate) async fn describe(
             .consumers
             .get(name)
             .and_then(|state| state.snapshot_text()),
-        settings: kingbus_sink::without_secrets(&config.settings, &status.destination),
+        settings,
         status,
     })
 }

@@ -52,11 +52,11 @@ pub(super) fn details(
     SinkDetails {
         status,
         position,
-        added_tables,
         snapshot,
         settings,
         tables,
         warnings,
+        ..
     }: SinkDetails,
 ) -> String {
     let report = &status.report;
@@ -65,7 +65,6 @@ pub(super) fn details(
         "transactions after it": status.lag_transactions,
         "snapshot": snapshot,
         "snapshot error": status.snapshot_error,
-        "tables added by snapshots": (!added_tables.is_empty()).then(|| added_tables.join(",")),
         "error": report.error,
         "warning": report.warning,
         "records": report.records,
