@@ -41,6 +41,8 @@ pub enum Failure {
     },
     /// The destination will never accept some record of the batch.
     Rejected(String),
+    /// This topic is compacted, so it accepts no record without a key.
+    NeedsKey(String),
     /// Nothing can be sent from this record on until an operator acts. It is never skipped.
     Fatal(String),
 }
@@ -60,6 +62,7 @@ impl Failure {
             | Failure::Unexplained { text, .. }
             | Failure::Rejected(text)
             | Failure::Fatal(text) => text,
+            Failure::NeedsKey(topic) => format!("topic {topic} accepts no record without a key"),
         }
     }
 

@@ -1,6 +1,6 @@
 //! Turns the events of a change stream into records, and into what may be stored after each of them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -9,6 +9,7 @@ use kingbus_api::stream_position::Progress;
 use kingbus_base::fingerprint::Fingerprint;
 use kingbus_binlog::scn::Scn;
 use kingbus_cdc::event::{Change, ChangeKind, Defect, Event};
+use kingbus_cdc::snapshot::Milestone;
 use kingbus_log::state::delivery::{Delivery, DeliveryChange};
 use kingbus_schema::Name;
 
@@ -28,6 +29,8 @@ pub(crate) struct Intake {
     reads: Reads,
     routes: BTreeMap<Arc<Name>, Arc<Route>>,
     headers: Headers,
+    /// The topics that have rejected a row without a key, since a table was last read.
+    compacted: BTreeSet<String>,
     /// The position after all records so far.
     scn: Scn,
     lines: u64,
@@ -49,6 +52,7 @@ impl Intake {
             config,
             reads,
             routes: BTreeMap::new(),
+            compacted: BTreeSet::new(),
             scn: position.scn,
             lines: position.lines,
             jobs: position
@@ -102,6 +106,12 @@ impl Intake {
                 if let Some(progress) = &progress {
                     self.jobs = progress.jobs.len();
                     self.snapshot_delay = None;
+                }
+                if milestones
+                    .iter()
+                    .any(|one| matches!(one, Milestone::TableStarted { .. }))
+                {
+                    self.compacted.clear();
                 }
                 self.reads.queue(milestones)?;
                 self.boundary = Some(progress);
@@ -163,6 +173,22 @@ impl Intake {
             progress,
             ..self.advance(changes.unwrap_or_default())
         });
+    }
+
+    /// Leaves out a topic's rows without a key, so that the other tables are still delivered.
+    pub(crate) fn withhold_keyless(&mut self, topic: String, queue: &mut Queue) {
+        let rules = &self.config.policy.on_stale;
+        let marks = queue.withhold(|record| {
+            let is_withheld = record.key.is_empty() && record.route.topic == topic;
+            is_withheld.then(|| Vec::from_iter(record.mark(StaleReason::Rejected, rules)))
+        });
+        if !marks.is_empty() {
+            queue.push_advance(self.advance(marks));
+        }
+        if self.compacted.len() >= ROUTES_MAX {
+            self.compacted.clear();
+        }
+        self.compacted.insert(topic);
     }
 
     pub(crate) fn swept(
@@ -293,6 +319,10 @@ impl Intake {
         } else {
             self.route(table)
         };
+        if key.is_empty() && self.compacted.contains(&route.topic) {
+            let table = TableSet::Table(Name::clone(&route.table));
+            return self.mark(table, StaleReason::Rejected, scn, queue);
+        }
         if key.is_empty() {
             self.reads.note_keyless_row(&route.table);
         }

@@ -39,6 +39,8 @@ pub(crate) enum Next {
     RetrySuspect(Record, String),
     /// This record was rejected on its own, and has been removed from the queue.
     Rejected(Record, String),
+    /// This topic's records without a key have to be withheld.
+    NeedsKey(String),
     Stop(String),
 }
 
@@ -156,6 +158,38 @@ impl Queue {
         self.advances.push_back((after, advance));
     }
 
+    /// Replaces each record for which `withhold` returns changes with those. They join the next advance. Returns
+    /// the changes that no advance follows. No batch may be in flight.
+    pub(crate) fn withhold(
+        &mut self,
+        withhold: impl Fn(&Record) -> Option<Vec<DeliveryChange>>,
+    ) -> Vec<DeliveryChange> {
+        assert_eq!(self.batch_len, 0);
+        let mut records = std::mem::take(&mut self.records);
+        let advances = std::mem::take(&mut self.advances);
+        let mut passed = self.records_done;
+        (self.bytes, self.split_until) = (0, 0);
+        self.last_boundary = self.last_boundary.min(passed);
+        let mut take = |queue: &mut Queue, count: usize| {
+            let mut changes = Vec::new();
+            for record in records.drain(..count.min(records.len())) {
+                match withhold(&record) {
+                    Some(more) => changes.extend(more),
+                    None => queue.push(record),
+                }
+            }
+            changes.dedup();
+            changes
+        };
+        for (after, mut advance) in advances {
+            let changes = take(self, after.saturating_sub(passed) as usize);
+            passed = passed.max(after);
+            advance.changes.splice(..0, changes);
+            self.push_advance(advance);
+        }
+        take(self, usize::MAX)
+    }
+
     /// Returns the next advance whose records are done.
     pub(crate) fn pop_advance(&mut self) -> Option<Advance> {
         let (_, advance) = self
@@ -271,6 +305,7 @@ impl Queue {
                 }
                 self.retry(text, retry_after_ms, now_ms)
             }
+            Failure::NeedsKey(topic) => Next::NeedsKey(topic),
             Failure::Fatal(cause) => match self.prefix_len(failed - acknowledged) {
                 0 => Next::Stop(cause),
                 good => {

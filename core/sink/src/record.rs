@@ -133,6 +133,11 @@ impl Record {
             RecordKind::Read | RecordKind::Upsert => StaleReason::Rejected,
             RecordKind::Delete | RecordKind::Leftover => StaleReason::Skipped,
         };
+        self.mark(reason, rules)
+    }
+
+    /// Returns what makes its table stale, unless a rule ignores that reason.
+    pub(crate) fn mark(&self, reason: StaleReason, rules: &StaleRules) -> Option<DeliveryChange> {
         let tables = TableSet::Table(Name::clone(&self.route.table));
         (!rules.omits(&tables, reason)).then_some(DeliveryChange::Stale {
             tables,

@@ -1,6 +1,6 @@
 //! Classifies Kafka's errors, and finds the record to blame for a failed batch.
 
-use crate::Failure;
+use crate::{Batch, Failure, Record, TopicRole};
 
 /// The negative codes are librdkafka's own, and the others are the protocol's.
 const CLASSES: [(i32, &str, ErrorClass); 18] = [
@@ -14,20 +14,22 @@ const CLASSES: [(i32, &str, ErrorClass); 18] = [
     (-151, "PurgeInflight", ErrorClass::Consequence),
     (-150, "Fatal", ErrorClass::Consequence),
     (-144, "Fenced", ErrorClass::Fenced),
-    (-138, "InvalidDifferentRecord", ErrorClass::Rejected),
-    (2, "InvalidMessage", ErrorClass::Rejected),
+    (-138, "InvalidDifferentRecord", ErrorClass::Invalid),
+    (2, "InvalidMessage", ErrorClass::Invalid),
     (10, "MessageSizeTooLarge", ErrorClass::Rejected),
     (17, "InvalidTopic", ErrorClass::Rejected),
     (18, "MessageBatchTooLarge", ErrorClass::Rejected),
     (45, "OutOfOrderSequenceNumber", ErrorClass::Consequence),
     (47, "InvalidProducerEpoch", ErrorClass::Fenced),
-    (87, "InvalidRecord", ErrorClass::Rejected),
+    (87, "InvalidRecord", ErrorClass::Invalid),
 ];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ErrorClass {
     /// The broker will never accept some record of the request.
     Rejected,
+    /// The same, because of the record's form. That is how a compacted topic rejects one without a key.
+    Invalid,
     /// No broker has responded.
     Unreachable,
     /// A record has waited too long, because no broker responds or because the batch is too large.
@@ -68,7 +70,7 @@ impl ErrorClass {
 
     pub fn failure(self, text: String) -> Failure {
         match self {
-            ErrorClass::Rejected => Failure::Rejected(text),
+            ErrorClass::Rejected | ErrorClass::Invalid => Failure::Rejected(text),
             ErrorClass::Expired | ErrorClass::Fenced => Failure::TimedOut {
                 text,
                 retry_after_ms: 0,
@@ -100,11 +102,22 @@ impl<E> FailedRecords<E> {
 
     /// Returns the batch's [`Outcome`](crate::Outcome). Outside a transaction, the records before its index
     /// count as acknowledged, so that cannot be the culprit's.
-    pub fn outcome(&self, is_transaction: bool, failure: Failure) -> (usize, Failure) {
-        match self.class {
-            ErrorClass::Consequence => (0, Failure::transient(failure.into_text())),
-            _ if is_transaction => (self.culprit, failure),
-            _ => (self.first, failure),
+    pub fn outcome(&self, batch: &Batch, failure: Failure) -> (usize, Failure) {
+        let index = if batch.is_transaction {
+            self.culprit
+        } else {
+            self.first
+        };
+        let topic = batch.records.get(self.culprit).map(|one| &one.route.topic);
+        let lacks_key = |one: &&Record| {
+            Some(&one.route.topic) == topic
+                && one.topic_role() == TopicRole::KeylessTable
+                && one.key.is_empty()
+        };
+        match (self.class, batch.records.iter().find(lacks_key)) {
+            (ErrorClass::Consequence, _) => (0, Failure::transient(failure.into_text())),
+            (ErrorClass::Invalid, Some(row)) => (index, Failure::NeedsKey(row.route.topic.clone())),
+            _ => (index, failure),
         }
     }
 }
@@ -114,7 +127,14 @@ fn purged_record_is_neither_blamed_nor_acknowledged() {
     let purged = FailedRecords::new(3, ErrorClass::of(-152), ());
     let [too_large, later] = [5, 7].map(|index| FailedRecords::new(index, ErrorClass::of(10), ()));
     let outcome = |failed: &FailedRecords<()>, is_transaction| {
-        failed.outcome(is_transaction, Failure::Rejected(String::new()))
+        let batch = Batch {
+            number: 1,
+            records: Vec::new(),
+            is_transaction,
+            position_record: None,
+            is_compared: false,
+        };
+        failed.outcome(&batch, Failure::Rejected(String::new()))
     };
     assert!(matches!(
         outcome(&purged, false),

@@ -306,6 +306,13 @@ impl Pipeline {
                 self.offer_skip(&record, &error, stored, lease, activity)
             }
             Next::Retry(error) => activity.fail(&error),
+            Next::NeedsKey(topic) => {
+                activity.warn(&format!(
+                    "withholds the rows without a key from the compacted topic {topic}. Give their table a \
+                     primary key, or set the topic's cleanup.policy to delete and repair the table"
+                ));
+                self.intake.withhold_keyless(topic, &mut self.queue);
+            }
             Next::Stop(text) => {
                 return Err(End::Failed {
                     text,

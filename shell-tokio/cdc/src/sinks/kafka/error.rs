@@ -90,9 +90,6 @@ impl Error {
             }
             (Code::MessageSizeTooLarge, _) => "The limit is the topic's max.message.bytes",
             (Code::MessageBatchTooLarge, _) => "The limit is the topic's segment.bytes",
-            (Code::InvalidRecord | Code::InvalidMessage, TopicRole::KeylessTable) => {
-                "A table without a key needs a topic with cleanup.policy=delete"
-            }
             (Code::NotEnoughReplicas | Code::NotEnoughReplicasAfterAppend, _) => {
                 "Restore its replicas, or lower its min.insync.replicas"
             }

@@ -138,7 +138,7 @@ impl Session {
             if batch.is_transaction {
                 producer.abort();
             }
-            if !matches!(failure.1, Failure::Rejected(_)) {
+            if !matches!(failure.1, Failure::Rejected(_) | Failure::NeedsKey(_)) {
                 self.prepared_topics.clear();
             }
             return Err(failure);
@@ -191,7 +191,7 @@ fn deliver(producer: &Producer, watch: &Watch, records: &[Record], batch: &Batch
             Step::Flush => {
                 if let Some(failed) = producer.flush().map_err(transient)? {
                     let failure = explain(producer, records, &failed).into_failure();
-                    return Err(failed.outcome(batch.is_transaction, failure));
+                    return Err(failed.outcome(batch, failure));
                 }
             }
             Step::WritePosition(value) => {
