@@ -205,7 +205,9 @@ impl StaleReason {
             StaleReason::LeftoverRows => {
                 "it was read again, but deleted rows may remain at the destination"
             }
-            StaleReason::TopicChanged => "its topic was deleted, or partitions were added",
+            StaleReason::TopicChanged => {
+                "its topic was deleted, has lost records, or has more partitions"
+            }
             StaleReason::Requested => "an operator has requested a repair",
             StaleReason::Unlogged => {
                 "the source has left it out of the binlog (binlog-do-db or binlog-ignore-db)"

@@ -79,6 +79,11 @@ impl History {
         })
     }
 
+    /// Returns the names of the existing tables.
+    pub fn names(&self) -> impl Iterator<Item = &Name> {
+        self.definitions().map(|(name, _)| name)
+    }
+
     /// Applies a statement of transaction `number`, and records which tables it changed.
     pub(crate) fn track(&mut self, number: u64, statement: &Statement<'_>) {
         self.follow(number, statement);

@@ -130,7 +130,7 @@ impl Lease {
             .iter()
             .flat_map(|(_, renewal)| &renewal.changes);
         let mut all = proposed.chain(&self.acknowledged.changes);
-        all.any(|change| !matches!(change, DeliveryChange::SetInDoubtAfter(_)))
+        all.any(|change| !change.may_lag())
     }
 
     /// Makes the next renewal due at once, unless one is outstanding.
@@ -227,14 +227,22 @@ impl Acknowledged {
             .for_each(|change| self.add(change));
     }
 
-    fn add(&mut self, change: DeliveryChange) {
+    fn add(&mut self, mut change: DeliveryChange) {
+        if let DeliveryChange::SetTopicEnds(ends) = &mut change {
+            for earlier in &mut self.changes {
+                if let DeliveryChange::SetTopicEnds(all) = earlier {
+                    all.extend(&*ends);
+                    std::mem::swap(all, ends);
+                }
+            }
+        }
         self.changes.retain(|earlier| !supersedes(&change, earlier));
         self.changes.push(change);
     }
 }
 
 fn supersedes(change: &DeliveryChange, earlier: &DeliveryChange) -> bool {
-    use DeliveryChange::{SetDeadLetter, SetInDoubtAfter, Stale};
+    use DeliveryChange::{SetDeadLetter, SetInDoubtAfter, SetTopicEnds, Stale};
     match (change, earlier) {
         (
             Stale { tables, reason, .. },
@@ -244,7 +252,9 @@ fn supersedes(change: &DeliveryChange, earlier: &DeliveryChange) -> bool {
                 ..
             },
         ) => tables == earlier_tables && reason == earlier_reason,
-        (SetDeadLetter(_), SetDeadLetter(_)) | (SetInDoubtAfter(_), SetInDoubtAfter(_)) => true,
+        (SetDeadLetter(_), SetDeadLetter(_))
+        | (SetInDoubtAfter(_), SetInDoubtAfter(_))
+        | (SetTopicEnds(_), SetTopicEnds(_)) => true,
         _ => false,
     }
 }

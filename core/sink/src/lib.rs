@@ -43,5 +43,5 @@ pub use config::{
 };
 pub use lease::{LEASE_MS, TRANSIT_MS_MAX};
 pub use record::{Header, Partition, Record, RecordKind, Route};
-pub use topic_watch::{TopicIdentity, TopicState};
+pub use topic_watch::{TopicIdentity, TopicState, WATCHED_TOPICS_MAX, known_topics};
 pub use worker::Worker;

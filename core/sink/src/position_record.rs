@@ -35,8 +35,8 @@ pub(crate) enum Recovery {
     /// Nothing has committed after the known transaction.
     Current,
     Ahead(Acknowledged),
-    /// The topic no longer says what has committed.
-    Lost,
+    /// The topic no longer says what has committed. It may still have an earlier position.
+    Lost(Option<StreamPosition>),
 }
 
 pub(crate) fn encode(commit: CommitId, reached: Acknowledged, mask_key: Option<&str>) -> Bytes {
@@ -62,27 +62,30 @@ pub(crate) fn recover(
         .map(serde_json::from_slice::<PositionRecord>)
         .transpose()
     else {
-        return Recovery::Lost;
+        return Recovery::Lost(None);
     };
-    let record = record.filter(|record| record.commit >= known);
     match record {
         None if known.number == 0 => Recovery::Current,
         Some(record) if record.commit == known => Recovery::Current,
+        Some(record) if record.commit < known && known.number == 0 => Recovery::Current,
+        Some(record) if record.commit < known => Recovery::Lost(record.position(mask_key)),
         Some(record) if record.commit.sequence == known.sequence => record.adopt(stored, mask_key),
         // A record of a later epoch means that a forced recovery has truncated the Raft log.
-        Some(_) | None => Recovery::Lost,
+        Some(_) | None => Recovery::Lost(None),
     }
 }
 
 impl PositionRecord {
+    fn position(&self, mask_key: Option<&str>) -> Option<StreamPosition> {
+        if self.is_encrypted {
+            return StreamPosition::of_stream(&decrypt(mask_key?, &self.position)?);
+        }
+        StreamPosition::of_stream(&self.position)
+    }
+
     fn adopt(self, stored: &Assignment, mask_key: Option<&str>) -> Recovery {
-        let text = if self.is_encrypted {
-            mask_key.and_then(|key| decrypt(key, &self.position))
-        } else {
-            Some(self.position)
-        };
-        let Some(mut position) = text.and_then(|text| StreamPosition::of_stream(&text)) else {
-            return Recovery::Lost;
+        let Some(mut position) = self.position(mask_key) else {
+            return Recovery::Lost(None);
         };
         let mut changes = self.changes;
         let in_doubt = stored.delivery.in_doubt;

@@ -209,6 +209,17 @@ impl Queue {
         !self.has_batch() && self.advances_within(0).next().is_none()
     }
 
+    /// Returns the number of reads whose starts it has.
+    pub(crate) fn reads(&self) -> usize {
+        let changes = self
+            .advances
+            .iter()
+            .flat_map(|(_, advance)| &advance.changes);
+        changes
+            .filter(|change| matches!(change, DeliveryChange::StartRead { .. }))
+            .count()
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.records.is_empty() && self.advances.is_empty()
     }

@@ -1,16 +1,23 @@
 //! Notices that a topic has been deleted or has more partitions, which separates keys from their earlier
-//! records.
+//! records, or that it has lost records, as after an unclean leader election.
+//!
+//! An epoch knows the end of each partition. The log has only their sum, with which the next epoch compares.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use kingbus_api::sink_tables::{StaleReason, TableSet};
 use kingbus_base::fingerprint::Fingerprint;
+use kingbus_base::version::Version;
 use kingbus_log::state::delivery::{DeliveryChange, TOPICS_MAX};
-use kingbus_schema::Name;
+use kingbus_schema::{History, Name};
 
 use crate::Config;
 use crate::worker::Assignment;
+
+/// An epoch watches this many topics, including those that the log has no room for.
+pub const WATCHED_TOPICS_MAX: usize = 100_000;
 
 /// What the brokers have said about a table's topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,6 +26,8 @@ pub struct TopicState {
     pub table: Arc<Name>,
     /// `None` if it does not exist.
     pub identity: Option<TopicIdentity>,
+    /// By partition: the offsets of the records that were just acknowledged, or an empty range at its end.
+    pub offsets: BTreeMap<i32, Range<u64>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,13 +37,71 @@ pub struct TopicIdentity {
     pub partitions: u32,
 }
 
-/// The sink's topics as they will be stored.
+/// The sink's topics, by the fingerprints of their names.
 #[derive(Debug)]
-pub(crate) struct TopicWatch(BTreeMap<u32, u32>);
+pub(crate) struct TopicWatch {
+    topics: BTreeMap<u32, Watched>,
+    stored_count: usize,
+}
+
+#[derive(Debug, Default)]
+struct Watched {
+    identity: u32,
+    is_stored: bool,
+    ends: BTreeMap<i32, u64>,
+    /// The sum of the ends as it will be stored.
+    sum: u64,
+}
+
+/// Returns the topics that earlier epochs have written to, so that a quiet one is checked too.
+pub fn known_topics(config: &Config, stored: &Assignment, history: &History) -> Vec<TopicState> {
+    let Some(topics) = config
+        .topics
+        .as_ref()
+        .filter(|_| !stored.delivery.topics.is_empty())
+    else {
+        return Vec::new();
+    };
+    let selection = stored.selection(config);
+    let tables = history
+        .names()
+        .filter(|name| selection.wants(&name.0, &name.1));
+    let states = tables.filter_map(|table| {
+        let name = topics.of_table(&table.0, &table.1);
+        stored
+            .delivery
+            .topics
+            .contains_key(&fingerprint(&name))
+            .then(|| TopicState {
+                name,
+                table: Arc::new(table.clone()),
+                identity: None,
+                offsets: BTreeMap::new(),
+            })
+    });
+    states.collect()
+}
 
 impl TopicWatch {
     pub(crate) fn new(claimed: &Assignment) -> TopicWatch {
-        TopicWatch(claimed.delivery.topics.clone())
+        let delivery = &claimed.delivery;
+        let topics = delivery.topics.iter().map(|(name, identity)| {
+            let watched = Watched {
+                identity: *identity,
+                is_stored: true,
+                ends: BTreeMap::new(),
+                sum: delivery.topic_ends.get(name).copied().unwrap_or(0),
+            };
+            (*name, watched)
+        });
+        TopicWatch {
+            topics: topics.collect(),
+            stored_count: delivery.topics.len(),
+        }
+    }
+
+    pub(crate) fn knows(&self, topic: &str) -> bool {
+        self.topics.contains_key(&fingerprint(topic))
     }
 
     /// Returns what to store.
@@ -43,37 +110,88 @@ impl TopicWatch {
         state: &TopicState,
         stored: &Assignment,
         config: &Config,
+        version: Version,
     ) -> Vec<DeliveryChange> {
-        let name = Fingerprint::of(&state.name) as u32;
+        let name = fingerprint(&state.name);
         let identity = state
             .identity
             .map(|topic| Fingerprint::of(&(topic.id, topic.partitions)) as u32);
-        let known = self.0.get(&name).copied();
-        let is_full = known.is_none() && self.0.len() >= TOPICS_MAX;
-        if known == identity || is_full {
-            return Vec::new();
+        let known = self.topics.get(&name).map(|one| one.identity);
+        let mut changes = Vec::new();
+        let mut has_changed = known.is_some() && known != identity;
+        let is_stored_anew = known != identity && self.replace(name, identity);
+        if is_stored_anew {
+            changes.push(DeliveryChange::SetTopic { name, identity });
         }
-        match identity {
-            Some(identity) => self.0.insert(name, identity),
-            None => self.0.remove(&name),
-        };
-        let (database, table) = &*state.table;
-        let routing = config.stream.routing.as_ref().expect("a Kafka sink");
-        let tables = if routing.identifies(database, table) {
-            TableSet::Table(Name::clone(&state.table))
-        } else {
-            TableSet::All
-        };
-        let reason = StaleReason::TopicChanged;
-        let mut changes = vec![DeliveryChange::SetTopic { name, identity }];
-        if known.is_some() && !config.policy.on_stale.omits(&tables, reason) {
-            let scn = stored.position.scn;
-            changes.push(DeliveryChange::Stale {
-                tables,
-                reason,
-                scn,
-            });
+        if let Some((watched, topic)) = self.topics.get_mut(&name).zip(state.identity) {
+            let sum = watched.sum;
+            has_changed |= watched.has_lost_records(&state.offsets, topic.partitions);
+            let change = DeliveryChange::SetTopicEnds([(name, watched.sum)].into());
+            if watched.is_stored
+                && (is_stored_anew || watched.sum != sum)
+                && change.version() <= version
+            {
+                changes.push(change);
+            }
+        }
+        if has_changed {
+            changes.extend(mark(&state.table, stored, config));
         }
         changes
     }
+
+    /// Returns whether the log has to know.
+    fn replace(&mut self, name: u32, identity: Option<u32>) -> bool {
+        let was_stored = self.topics.remove(&name).is_some_and(|old| old.is_stored);
+        self.stored_count -= usize::from(was_stored);
+        let Some(identity) = identity.filter(|_| self.topics.len() < WATCHED_TOPICS_MAX) else {
+            return was_stored;
+        };
+        let is_stored = self.stored_count < TOPICS_MAX;
+        self.stored_count += usize::from(is_stored);
+        let watched = Watched {
+            identity,
+            is_stored,
+            ..Watched::default()
+        };
+        self.topics.insert(name, watched);
+        is_stored
+    }
+}
+
+impl Watched {
+    /// Takes note of new offsets.
+    fn has_lost_records(&mut self, offsets: &BTreeMap<i32, Range<u64>>, partitions: u32) -> bool {
+        let mut has_lost = false;
+        let mut starts: u64 = self.ends.values().sum();
+        for (partition, range) in offsets {
+            let end = self.ends.insert(*partition, range.end).unwrap_or(0);
+            has_lost |= range.start < end;
+            starts = starts - end + range.start;
+        }
+        if self.ends.len() == partitions as usize {
+            has_lost |= starts < self.sum;
+            self.sum = self.ends.values().sum();
+        }
+        has_lost
+    }
+}
+
+fn mark(table: &Name, stored: &Assignment, config: &Config) -> Option<DeliveryChange> {
+    let routing = config.stream.routing.as_ref().expect("a Kafka sink");
+    let tables = if routing.identifies(&table.0, &table.1) {
+        TableSet::Table(table.clone())
+    } else {
+        TableSet::All
+    };
+    let reason = StaleReason::TopicChanged;
+    (!config.policy.on_stale.omits(&tables, reason)).then_some(DeliveryChange::Stale {
+        tables,
+        reason,
+        scn: stored.position.scn,
+    })
+}
+
+pub(crate) fn fingerprint(topic: &str) -> u32 {
+    Fingerprint::of(&topic) as u32
 }

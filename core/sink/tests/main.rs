@@ -6,4 +6,5 @@ mod records;
 mod support;
 mod tables;
 mod takeovers;
+mod topics;
 mod transactions;

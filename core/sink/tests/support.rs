@@ -30,6 +30,7 @@ pub(crate) struct Node {
     pub rejected_key: Option<&'static str>,
     /// The status with which it does.
     pub rejection: u16,
+    pub compacted_topic: Option<&'static str>,
     pub delivered: Vec<Record>,
     /// The table patterns of its repairs.
     pub rereads: Vec<String>,
@@ -93,6 +94,7 @@ impl Node {
             worker: Worker::new("s", NodeId(1)),
             rejected_key: None,
             rejection: 400,
+            compacted_topic: None,
             delivered: Vec::new(),
             rereads: Vec::new(),
             transactions: Vec::new(),
@@ -129,6 +131,9 @@ impl Node {
         while let Some(output) = self.worker.poll() {
             let is_rejected =
                 |record: &Record| self.rejected_key.is_some_and(|key| record.key == key);
+            let needs_key = |record: &Record| {
+                record.key.is_empty() && self.compacted_topic == Some(&record.route.topic)
+            };
             let input = match output {
                 Output::Propose(proposal) => self.log.propose(*proposal),
                 Output::Open(_) => Input::Opened(Ok(self.log.config.clone())),
@@ -136,6 +141,10 @@ impl Node {
                     0,
                     Failure::of_status(self.rejection, "", 0).expect("an error"),
                 ))),
+                Output::Send(batch) if batch.records.iter().any(needs_key) => {
+                    let topic = self.compacted_topic.expect("it is compacted");
+                    Input::Disconnected((0, Failure::NeedsKey(topic.to_owned())))
+                }
                 Output::Send(batch) => {
                     if batch.is_transaction {
                         let ids = Vec::from_iter(batch.records.iter().map(|record| &*record.id));

@@ -18,7 +18,7 @@ fn webhook() -> Node {
     Node::new(json!({ "url": "http://destination" }))
 }
 
-fn stale(node: &Node) -> Vec<String> {
+pub(crate) fn stale(node: &Node) -> Vec<String> {
     let stale = node.log.stored().delivery.stale;
     stale
         .marks()

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use kingbus_api::sink_tables::{StaleReason, TableSet};
+use kingbus_base::version::Version;
 use kingbus_binlog::scn::Scn;
 use serde::{Deserialize, Serialize};
 
@@ -43,6 +44,9 @@ pub struct Delivery {
     /// them separately.
     #[serde(skip)]
     pub topics: BTreeMap<u32, u32>,
+    /// The sum of the end offsets of each of those topics. From cluster version 7 on, and stored separately.
+    #[serde(skip)]
+    pub topic_ends: BTreeMap<u32, u64>,
 }
 
 /// The result of the last attempt to fence a sink's earlier Kafka producers.
@@ -114,6 +118,31 @@ pub enum DeliveryChange {
         name: u32,
         identity: Option<u32>,
     },
+    /// This and the following ones are from cluster version 7 on.
+    SetTopicEnds(BTreeMap<u32, u64>),
+}
+
+impl DeliveryChange {
+    /// Returns the lowest cluster version at which it may be stored.
+    pub fn version(&self) -> Version {
+        Version(match self {
+            DeliveryChange::SetTopicEnds(_) => 7,
+            DeliveryChange::SetTopic { .. }
+            | DeliveryChange::EndRead {
+                sweep: Sweep::ComparedTables,
+                ..
+            } => 6,
+            _ => 5,
+        })
+    }
+
+    /// Whether an exactly-once sink may commit its next transaction before this is stored.
+    pub fn may_lag(&self) -> bool {
+        matches!(
+            self,
+            DeliveryChange::SetInDoubtAfter(_) | DeliveryChange::SetTopicEnds(_)
+        )
+    }
 }
 
 impl Fencing {
@@ -174,8 +203,14 @@ impl Delivery {
             }
             DeliveryChange::SetTopic { name, identity } => {
                 self.topics.remove(&name);
+                self.topic_ends.remove(&name);
                 self.topics
                     .extend(identity.map(|identity| (name, identity)));
+            }
+            DeliveryChange::SetTopicEnds(mut ends) => {
+                ends.retain(|name, _| self.topics.contains_key(name));
+                self.topic_ends.extend(ends);
+                self.topic_ends.retain(|_, end| *end > 0);
             }
         }
     }

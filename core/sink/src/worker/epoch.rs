@@ -7,7 +7,7 @@ use tracing::debug;
 use super::activity::Activity;
 use super::io::Step;
 use super::pipeline::Pipeline;
-use super::{Assignment, Input, Output, Proposal, is_final};
+use super::{Assignment, Facts, Input, Output, Proposal, is_final};
 use crate::lease::{Ending, Lease};
 use crate::repairs::Repairs;
 
@@ -77,7 +77,13 @@ impl Epoch {
         }
     }
 
-    pub(super) fn step(&mut self, input: Input, now_ms: u64, activity: &mut Activity) {
+    pub(super) fn step(
+        &mut self,
+        input: Input,
+        facts: &Facts,
+        now_ms: u64,
+        activity: &mut Activity,
+    ) {
         match (input, &mut self.phase) {
             (Input::Proposed(result), _) => self.renewed(result, activity),
             (Input::Opened(Ok(config)), Phase::Opening) => {
@@ -112,10 +118,10 @@ impl Epoch {
             }
             (Input::Disconnected(failure), Phase::Open(pipeline)) => {
                 pipeline.disconnected();
-                self.step(Input::Sent(Err(failure)), now_ms, activity);
+                self.step(Input::Sent(Err(failure)), facts, now_ms, activity);
             }
             (Input::SentWithout(rows), Phase::Open(_)) => {
-                self.step(Input::Sent(Ok(())), now_ms, activity);
+                self.step(Input::Sent(Ok(())), facts, now_ms, activity);
                 activity.report.records -= rows as u64;
             }
             (Input::TopicLoaded(result), Phase::Open(pipeline)) => {
@@ -125,7 +131,11 @@ impl Epoch {
                 pipeline.swept(result, &self.claimed, activity)
             }
             (Input::Topic(state), Phase::Open(pipeline)) => {
-                pipeline.observe_topic(&state, &self.claimed, &mut self.lease)
+                if let Err(end) =
+                    pipeline.observe_topic(&state, &self.claimed, facts, &mut self.lease)
+                {
+                    self.stop(end);
+                }
             }
             (Input::Closed, Phase::Closing) => self.phase = Phase::Closed,
             (_, Phase::Opening | Phase::Open(_) | Phase::Closing | Phase::Closed) => {

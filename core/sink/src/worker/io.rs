@@ -7,6 +7,7 @@ use bytes::Bytes;
 use kingbus_api::refusal::Refusal;
 use kingbus_api::stream_position::{Job, StreamPosition};
 use kingbus_base::types::{Index, NodeId};
+use kingbus_base::version::Version;
 use kingbus_binlog::scn::Scn;
 use kingbus_cdc::event::Event;
 use kingbus_log::state::catalog::Catalog;
@@ -47,9 +48,23 @@ pub enum Input {
     /// An error says why the table cannot be compared with its topic.
     TopicLoaded(Result<(), String>),
     Swept(Result<Swept, String>),
-    /// When a topic is first used, when it changes, and before `TopicLoaded`. Only while the sink is open.
+    /// Before a producer first uses a topic, after each batch, and now and then. Only while the sink is open.
     Topic(TopicState),
     Closed,
+}
+
+/// What the node knows besides the sink's replicated state.
+#[derive(Clone, Debug)]
+pub struct Facts {
+    pub version: Version,
+}
+
+impl Default for Facts {
+    fn default() -> Facts {
+        Facts {
+            version: Version::MINIMUM,
+        }
+    }
 }
 
 #[derive(Clone, Debug)]

@@ -28,7 +28,7 @@ pub(crate) use self::activity::shortened;
 pub(crate) use self::epoch::End;
 use self::epoch::Epoch;
 use self::io::Step;
-pub use self::io::{Assignment, FenceError, Input, Output, Proposal, TICK_MS};
+pub use self::io::{Assignment, Facts, FenceError, Input, Output, Proposal, TICK_MS};
 use crate::lease::{Acknowledged, Ending, LEASE_MS, TRANSIT_MS_MAX};
 use crate::repairs::Repairs;
 
@@ -42,6 +42,7 @@ pub struct Worker {
     node: NodeId,
     state: State,
     observed: Option<Box<Assignment>>,
+    facts: Facts,
     /// The last epoch that is known to be over, although it may still be observed.
     ended_epoch: Option<Index>,
     /// When the sink was last claimed, and with which settings.
@@ -77,6 +78,7 @@ impl Worker {
             node,
             state: State::Idle,
             observed: None,
+            facts: Facts::default(),
             ended_epoch: None,
             last_claim: None,
             repairs: Repairs::default(),
@@ -87,12 +89,19 @@ impl Worker {
         }
     }
 
+    /// Takes the facts that belong to the next [`Input::Observed`].
+    pub fn inform(&mut self, facts: Facts) {
+        self.facts = facts;
+    }
+
     /// `now_ms` is from a monotonic clock.
     pub fn step(&mut self, input: Input, now_ms: u64) {
         match (input, &mut self.state) {
             (Input::Tick, _) => {}
             (Input::Observed(observed), _) => self.observed = observed,
-            (input, State::Holding(epoch)) => epoch.step(input, now_ms, &mut self.activity),
+            (input, State::Holding(epoch)) => {
+                epoch.step(input, &self.facts, now_ms, &mut self.activity)
+            }
             (Input::Proposed(result), _) => self.proposed(result, now_ms),
             _ => unreachable!("the input was not asked for"),
         }

@@ -11,7 +11,7 @@ use tracing::debug;
 
 use super::activity::{Activity, shortened};
 use super::producer::Producer;
-use super::{Assignment, End, FenceError, Output};
+use super::{Assignment, End, Facts, FenceError, Output};
 use crate::comparison::Swept;
 use crate::intake::Intake;
 use crate::lease::{Acknowledged, Lease};
@@ -140,15 +140,28 @@ impl Pipeline {
         self.take_held(stored, activity);
     }
 
+    /// Fails if a comparison may have seen the topic as it was before. The next epoch starts another.
     pub(super) fn observe_topic(
         &mut self,
         state: &TopicState,
         stored: &Assignment,
+        facts: &Facts,
         lease: &mut Lease,
-    ) {
-        for change in self.topics.observe(state, stored, &self.config) {
+    ) -> Result<(), End> {
+        let mut is_stale = false;
+        for change in self
+            .topics
+            .observe(state, stored, &self.config, facts.version)
+        {
+            is_stale |= matches!(change, DeliveryChange::Stale { .. });
             lease.add(change);
         }
+        // The start of a finished comparison's read may still be in the queue, where it would pass the mark.
+        if is_stale && self.config.policy.compares() && self.intake.jobs() + self.queue.reads() > 0
+        {
+            return Err(End::Superseded);
+        }
+        Ok(())
     }
 
     fn take_held(&mut self, stored: &Assignment, activity: &mut Activity) {

@@ -5,6 +5,8 @@
 //! holder's producer then registers after it.
 
 use bytes::Bytes;
+use kingbus_api::sink_tables::{StaleReason, TableSet};
+use kingbus_api::stream_position::StreamPosition;
 use kingbus_base::backoff::Backoff;
 use kingbus_base::injected::{Bug, injected};
 use kingbus_log::state::delivery::{CommitId, DeliveryChange, Fencing};
@@ -125,7 +127,7 @@ impl Producer {
                     self.set_last_commit(None, lease);
                     return Err(End::Superseded);
                 }
-                Recovery::Lost => return Err(position_lost(name, lease)),
+                Recovery::Lost(earlier) => return Err(position_lost(name, earlier, lease)),
             }
         }
         let sequence = stored.sequence();
@@ -230,14 +232,25 @@ impl Producer {
     }
 }
 
-fn position_lost(name: &str, lease: &Lease) -> End {
-    let mut position = lease.position().clone();
+/// The tables' topics need not have lost as much as the position topic, so no position is known to be right.
+fn position_lost(name: &str, earlier: Option<StreamPosition>, lease: &mut Lease) -> End {
+    let cause = if earlier.is_some() {
+        lease.add(DeliveryChange::Stale {
+            tables: TableSet::All,
+            reason: StaleReason::TopicChanged,
+            scn: lease.position().scn,
+        });
+        "Kafka has lost its latest transactions"
+    } else {
+        "The topic was deleted, replaced or not compacted, or the cluster was recovered"
+    };
+    let mut position = earlier.unwrap_or_else(|| lease.position().clone());
     position.progress = None;
     End::Failed {
         text: format!(
             "its position topic does not match its stored position, so it cannot tell which changes Kafka \
-             has. The topic was deleted, replaced or not compacted, or the cluster was recovered. To \
-             continue, which may repeat changes, run `kingbus sinks reset {name} --after {position}`"
+             has. {cause}. To continue, which may repeat changes, run `kingbus sinks reset {name} --after \
+             {position}`"
         ),
         obstacle: None,
     }

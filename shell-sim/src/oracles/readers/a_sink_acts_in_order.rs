@@ -74,10 +74,12 @@ impl OrderCheck {
             }),
             Some(SinkChange::Renew { .. }) => Some(Proposal::Renewal {
                 at_ms: now_ms,
-                has_changes: update
-                    .delivery
-                    .iter()
-                    .any(|change| !matches!(change, DeliveryChange::SetInDoubtAfter(_))),
+                has_changes: update.delivery.iter().any(|change| {
+                    !matches!(
+                        change,
+                        DeliveryChange::SetInDoubtAfter(_) | DeliveryChange::SetTopicEnds(_)
+                    )
+                }),
             }),
             _ => None,
         };

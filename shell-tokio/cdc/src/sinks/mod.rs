@@ -22,6 +22,7 @@ use kingbus_api::doctor::Diagnosis;
 use kingbus_api::search::SearchKey;
 use kingbus_api::sink_settings::SinkSettings;
 use kingbus_base::types::NodeId;
+use kingbus_base::version::Version;
 use kingbus_binlog::scn::Scn;
 use kingbus_log::state::cdc::{Sink, SinkDefinition};
 use kingbus_node::io::Event;
@@ -29,7 +30,7 @@ use kingbus_platform::os::timestamp;
 use kingbus_platform::secret::{Keys, Secret};
 use kingbus_sink::Config;
 use kingbus_sink::needs::Needs;
-use kingbus_sink::worker::Assignment;
+use kingbus_sink::worker::{Assignment, Facts};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -44,7 +45,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The supervisor's end of one sink's [`Link`].
 struct Slot {
-    observed: watch::Sender<Box<Assignment>>,
+    observed: watch::Sender<(Box<Assignment>, Facts)>,
     report: watch::Receiver<Option<(SinkReport, Scn)>>,
     reported_records: u64,
     records_per_s: u64,
@@ -75,9 +76,13 @@ pub async fn run(streams: Streams) {
         let elapsed = Some(sampled.elapsed()).filter(|time| *time >= REPORT_INTERVAL);
         for name in catalog.cdc.sinks.keys() {
             let stored = Assignment::of(&catalog, name).expect("a sink has a consumer");
-            let start = || Slot::start(&streams, NodeId(status.node), name, stored.clone());
+            let facts = Facts {
+                version: Version(status.cluster_version),
+            };
+            let observed = (stored, facts);
+            let start = || Slot::start(&streams, NodeId(status.node), name, observed.clone());
             let slot = slots.entry(name.clone()).or_insert_with(start);
-            slot.observed.send_replace(stored);
+            slot.observed.send_replace(observed);
             if let Some(report) = slot.report(&streams, elapsed).await {
                 reports.insert(name.clone(), report);
             }
@@ -93,8 +98,13 @@ pub async fn run(streams: Streams) {
 }
 
 impl Slot {
-    fn start(streams: &Streams, node: NodeId, name: &str, stored: Box<Assignment>) -> Slot {
-        let observed = watch::Sender::new(stored);
+    fn start(
+        streams: &Streams,
+        node: NodeId,
+        name: &str,
+        observed: (Box<Assignment>, Facts),
+    ) -> Slot {
+        let observed = watch::Sender::new(observed);
         let link = Link {
             streams: streams.clone(),
             name: name.to_owned(),

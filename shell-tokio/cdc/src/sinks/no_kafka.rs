@@ -43,6 +43,10 @@ impl Kafka {
         match *self {}
     }
 
+    pub(super) async fn watch(&self, _: Vec<TopicState>) {
+        match *self {}
+    }
+
     pub(super) async fn open_topic(&self, _: &Request) -> Result<u32, String> {
         match *self {}
     }

@@ -12,8 +12,8 @@ use kingbus_base::types::NodeId;
 use kingbus_binlog::scn::Scn;
 use kingbus_cdc::StreamOptions;
 use kingbus_platform::tasks::{Restarts, catch_panic};
-use kingbus_sink::worker::{Assignment, Input, Output, TICK_MS};
-use kingbus_sink::{Config, TopicState, Worker};
+use kingbus_sink::worker::{Assignment, Facts, Input, Output, TICK_MS};
+use kingbus_sink::{Config, TopicState, Worker, known_topics};
 use tokio::sync::{Mutex, mpsc, watch};
 use tokio::time::{Instant, sleep};
 use tracing::warn;
@@ -27,7 +27,7 @@ pub(super) struct Link {
     pub(super) streams: Streams,
     pub(super) name: String,
     /// Closed once the sink is gone or this node no longer leads.
-    pub(super) observed: watch::Receiver<Box<Assignment>>,
+    pub(super) observed: watch::Receiver<(Box<Assignment>, Facts)>,
     /// With the last acknowledged transaction.
     pub(super) report: watch::Sender<Option<(SinkReport, Scn)>>,
 }
@@ -63,7 +63,7 @@ pub(super) async fn run(link: Link, node: NodeId) {
             ..SinkReport::default()
         };
         link.report
-            .send_replace(Some((report, link.observed.borrow().position.scn)));
+            .send_replace(Some((report, link.observed.borrow().0.position.scn)));
         restarts.wait().await;
         if link.observed.has_changed().is_err() {
             return;
@@ -114,7 +114,9 @@ impl Runner {
             biased;
             changed = self.link.observed.changed(), if self.is_supervised => {
                 self.is_supervised = changed.is_ok();
-                Input::Observed(changed.ok().map(|()| self.link.observed.borrow().clone()))
+                let (stored, facts) = self.link.observed.borrow().clone();
+                self.worker.inform(facts);
+                Input::Observed(changed.ok().map(|()| stored))
             }
             input = finish(&mut self.proposing) => input,
             // It comes before the result of the call that has noticed it.
@@ -221,9 +223,17 @@ async fn open(link: Link, claimed: Box<Assignment>) -> Result<Opened, Refusal> {
     let Link { streams, name, .. } = link;
     let config = config_of(&name, &claimed.sink, &streams.keys).map_err(Refusal::unavailable)?;
     let config = Arc::new(config);
-    let destination = Destination::new(&config, claimed.sink_id(), claimed.sequence())
+    let mut destination = Destination::new(&config, claimed.sink_id(), claimed.sequence())
         .await
         .map_err(Refusal::unavailable)?;
+    if let Some(kafka) = destination.kafka()
+        && let Ok(Some(history)) = streams.tracker.current(&streams.node).await
+    {
+        kafka
+            .client
+            .watch(known_topics(&config, &claimed, &history))
+            .await;
+    }
     let client = format!("sink {name}");
     let options = StreamOptions {
         share: streams.budget.share(&client),

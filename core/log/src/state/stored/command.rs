@@ -14,7 +14,6 @@ use crate::state::cdc::{CdcChange, SinkChange};
 use crate::state::delivery::DeliveryChange;
 use crate::state::failover_state::FailoverChange;
 use crate::state::safeguards::SafeguardChange;
-use crate::state::stale_tables::Sweep;
 use crate::state::streams::{RegistryChange, StreamChange};
 
 impl Command {
@@ -177,16 +176,6 @@ fn purge(by: u64, number: u64, base: &Base) -> Vec<u8> {
 }
 
 fn cdc(by: u64, number: u64, change: Box<CdcChange>) -> Vec<u8> {
-    let is_of_topic = |change: &DeliveryChange| {
-        matches!(
-            change,
-            DeliveryChange::SetTopic { .. }
-                | DeliveryChange::EndRead {
-                    sweep: Sweep::ComparedTables,
-                    ..
-                }
-        )
-    };
     match &*change {
         CdcChange::SetQueryServer(_)
         | CdcChange::SetIndexedTables(_)
@@ -205,10 +194,14 @@ fn cdc(by: u64, number: u64, change: Box<CdcChange>) -> Vec<u8> {
             | SinkChange::Release { .. }
             | SinkChange::Rewind { .. },
         ) => fourth(v4::Command::Cdc { by, number, change }),
-        CdcChange::UpdateSink(_, update) if update.delivery.iter().any(is_of_topic) => {
-            sixth(v6::Command::Cdc { by, number, change })
+        CdcChange::UpdateSink(_, update) => {
+            match update.delivery.iter().map(DeliveryChange::version).max() {
+                Some(version @ Version(6..)) => {
+                    tagged(version, v6::Command::Cdc { by, number, change })
+                }
+                Some(_) | None => fifth(v5::Command::Cdc { by, number, change }),
+            }
         }
-        CdcChange::UpdateSink(..) => fifth(v5::Command::Cdc { by, number, change }),
         CdcChange::SetSnapshotTables(..) => seventh(v6::Command::Cdc { by, number, change }),
     }
 }

@@ -54,6 +54,8 @@ enum Field {
     SourceEvents(SourceEvents),
     Abandonments(Vec<Abandonment>),
     UncheckedGtid(Gtid),
+    /// In the order of each sink's topics.
+    SinkTopicEnds(BTreeMap<String, Vec<u64>>),
 }
 
 /// What a state and its base have in addition to version 2.
@@ -144,7 +146,8 @@ impl Field {
             | Field::PromotedWithout(_)
             | Field::SourceEvents(_)
             | Field::Abandonments(_)
-            | Field::UncheckedGtid(_) => Version(7),
+            | Field::UncheckedGtid(_)
+            | Field::SinkTopicEnds(_) => Version(7),
         }
     }
 
@@ -175,6 +178,13 @@ impl Field {
         let mut topics =
             BTreeMap::from_iter(deliveries.map(|(sink, one)| (sink.clone(), one.topics.clone())));
         topics.retain(|_, topics| !topics.is_empty());
+        let mut ends = BTreeMap::new();
+        for (sink, one) in &applied.catalog.cdc.deliveries {
+            let end = |name| one.topic_ends.get(name).copied().unwrap_or(0);
+            if !one.topic_ends.is_empty() {
+                ends.insert(sink.clone(), one.topics.keys().map(end).collect());
+            }
+        }
         let snapshot_tables = applied.catalog.cdc.snapshot_tables.clone();
         let parts = applied.schema_parts.clone();
         let fields = [
@@ -201,6 +211,7 @@ impl Field {
             source_events.map(Field::SourceEvents),
             (!abandonments.is_empty()).then_some(Field::Abandonments(abandonments)),
             unchecked_gtid.map(Field::UncheckedGtid),
+            (!ends.is_empty()).then_some(Field::SinkTopicEnds(ends)),
         ];
         let fields: Vec<Field> = fields.into_iter().flatten().collect();
         assert!(
@@ -237,6 +248,16 @@ impl Field {
             Field::SchemaParts(parts) => applied.schema_parts = parts,
             Field::SnapshotTables(tables) => applied.catalog.cdc.snapshot_tables = tables,
             Field::EarlierReasons(reasons) => applied.catalog.cdc.set_earlier_reasons(reasons),
+            Field::SinkTopicEnds(mut all) => {
+                for (sink, delivery) in &mut applied.catalog.cdc.deliveries {
+                    let ends = delivery
+                        .topics
+                        .keys()
+                        .copied()
+                        .zip(all.remove(sink).unwrap_or_default());
+                    delivery.topic_ends = ends.filter(|(_, end)| *end > 0).collect();
+                }
+            }
             Field::SinkTopics(mut topics) => {
                 for (sink, delivery) in &mut applied.catalog.cdc.deliveries {
                     delivery.topics = topics.remove(sink).unwrap_or_default();

@@ -50,6 +50,8 @@ pub(super) enum Isolation {
 pub(super) struct Callbacks {
     connector: Arc<Connector>,
     failed: Mutex<Option<FailedRecords>>,
+    /// The index, the partition and the offset of each acknowledged record.
+    acknowledged: Mutex<Vec<(usize, i32, u64)>>,
     transaction_error: Mutex<Option<Error>>,
     are_brokers_down: AtomicBool,
     has_lost_coordinator: AtomicBool,
@@ -176,6 +178,7 @@ impl Connector {
         let callbacks = Callbacks {
             connector: self.clone(),
             failed: Mutex::default(),
+            acknowledged: Mutex::default(),
             transaction_error: Mutex::default(),
             are_brokers_down: AtomicBool::new(false),
             has_lost_coordinator: AtomicBool::new(false),
@@ -310,6 +313,11 @@ impl Producer {
         };
         self.0.context().fail(index, error);
         false
+    }
+
+    /// Returns the index, the partition and the offset of each record that was acknowledged since the last call.
+    pub(super) fn take_acknowledged(&self) -> Vec<(usize, i32, u64)> {
+        std::mem::take(&mut lock(&self.0.context().acknowledged))
     }
 
     pub(super) fn has_failed(&self) -> bool {
@@ -465,7 +473,11 @@ impl ProducerContext for Callbacks {
                 let text = "the broker has acknowledged a request, but not the one before it";
                 self.fail(index, Error::new(Code::Retry, text));
             }
-            Ok(_) => {}
+            Ok(record) => lock(&self.acknowledged).push((
+                index,
+                record.partition(),
+                record.offset().cast_unsigned(),
+            )),
         }
     }
 }

@@ -88,6 +88,11 @@ impl Kafka {
         self.topic_states.take()
     }
 
+    /// Keeps checking these topics, although nothing may be written to them.
+    pub(super) async fn watch(&self, topics: Vec<TopicState>) {
+        self.call(None, |session| session.watch(topics)).await;
+    }
+
     /// Starts to read a topic back, and returns the number of its partitions.
     pub(super) async fn open_topic(&self, request: &Request) -> Result<u32, String> {
         let request = request.clone();

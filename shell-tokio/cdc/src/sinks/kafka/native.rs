@@ -7,9 +7,9 @@ use std::ptr::null_mut;
 use std::time::Duration;
 
 use kingbus_sink::{Properties, TopicIdentity};
-use rdkafka::ClientContext;
 use rdkafka::bindings::*;
 use rdkafka::error::RDKafkaErrorCode as Code;
+use rdkafka::{ClientContext, Offset, TopicPartitionList};
 
 use super::error::Error;
 
@@ -122,6 +122,33 @@ impl<'a> Native<'a> {
                 may_write: may(rd_kafka_AclOperation_t::RD_KAFKA_ACL_OPERATION_WRITE),
                 may_read: may(rd_kafka_AclOperation_t::RD_KAFKA_ACL_OPERATION_READ),
             })
+        }
+    }
+
+    /// Returns the high watermark of each partition that has a leader. It includes open transactions.
+    pub(super) fn end_offsets(
+        &self,
+        name: &str,
+        partitions: u32,
+        timeout: Duration,
+    ) -> Result<Vec<(i32, u64)>, Error> {
+        let mut wanted = TopicPartitionList::new();
+        for partition in 0..partitions.cast_signed() {
+            wanted.add_partition_offset(name, partition, Offset::End)?;
+        }
+        // SAFETY: as in `describe_topic`.
+        unsafe {
+            let operation = rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_LISTOFFSETS;
+            let event = self.request(operation, timeout, |options, queue| {
+                rd_kafka_ListOffsets(self.0.ptr(), wanted.ptr(), options, queue);
+            })?;
+            let results = list(|len| rd_kafka_ListOffsets_result_infos(event.0, len).cast_const());
+            let ends = results.into_iter().filter_map(|result| {
+                let found = rd_kafka_ListOffsetsResultInfo_topic_partition(result).as_ref()?;
+                let end = u64::try_from(found.offset).ok()?;
+                (Code::from(found.err) == Code::NoError).then_some((found.partition, end))
+            });
+            Ok(ends.collect())
         }
     }
 

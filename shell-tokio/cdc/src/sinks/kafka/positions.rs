@@ -45,7 +45,9 @@ pub(super) fn write(producer: &Producer, key: &str, value: Bytes) -> Result<(), 
         ..Message::default()
     };
     producer.produce(message, 0);
-    match producer.flush()? {
+    let failed = producer.flush()?;
+    producer.take_acknowledged();
+    match failed {
         Some(failed) => Err(producer.last_error().unwrap_or(failed.error)),
         None => Ok(()),
     }

@@ -72,6 +72,7 @@ impl Session {
             name: request.topic,
             table: request.table,
             identity,
+            offsets: Default::default(),
         });
         Ok(identity.map_or(0, |topic| topic.partitions))
     }
@@ -82,6 +83,12 @@ impl Session {
 
     pub(super) fn close_topic(&mut self) {
         self.reader = None;
+    }
+
+    pub(super) fn watch(&mut self, topics: Vec<TopicState>) {
+        topics
+            .into_iter()
+            .for_each(|topic| self.watch.include(topic));
     }
 
     fn check_next_topic(&mut self) {
@@ -134,7 +141,9 @@ impl Session {
             return prepared;
         };
         let producer = self.producer.take().expect("it has connected");
-        if let Err(failure) = deliver(&producer, &self.watch, records, batch) {
+        let delivered = deliver(&producer, &self.watch, records, batch);
+        self.watch.report_offsets(&producer, records);
+        if let Err(failure) = delivered {
             if batch.is_transaction {
                 producer.abort();
             }
@@ -189,7 +198,9 @@ fn deliver(producer: &Producer, watch: &Watch, records: &[Record], batch: &Batch
             Step::Produce => produce(producer, watch, records, &partitions).map_err(transient)?,
             Step::CheckTopics => check_topics(producer, records)?,
             Step::Flush => {
-                if let Some(failed) = producer.flush().map_err(transient)? {
+                let failed = producer.flush().map_err(transient)?;
+                watch.report_offsets(producer, records);
+                if let Some(failed) = failed {
                     let failure = explain(producer, records, &failed).into_failure();
                     return Err(failed.outcome(batch, failure));
                 }

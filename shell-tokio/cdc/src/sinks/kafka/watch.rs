@@ -1,22 +1,24 @@
-//! Asks now and then for the ID and the partitions of each table's topic that the sink has written to.
+//! Asks now and then for the ID, the partitions and their ends of each table's topic that the sink has written
+//! to, and reports the offsets of new records.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::ops::Range;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use kingbus_sink::{Record, TopicRole, TopicState};
+use kingbus_sink::{Record, TopicRole, TopicState, WATCHED_TOPICS_MAX};
 use tokio::sync::mpsc;
 
-use super::client::Producer;
+use super::client::{Producer, REQUEST_TIMEOUT};
 use super::topics::Topic;
 
 const INTERVAL: Duration = Duration::from_secs(5);
 /// With many topics, this stretches the interval.
 const PAUSE: Duration = Duration::from_millis(100);
-const TOPICS_MAX: usize = 10_000;
 
 pub(super) struct Watch {
     reports: mpsc::Sender<TopicState>,
-    /// As they were last reported.
+    /// As they were last reported, without their offsets.
     topics: HashMap<String, TopicState>,
     /// The names, in the order of their next checks.
     due: VecDeque<(Instant, String)>,
@@ -40,17 +42,51 @@ impl Watch {
             record.topic_role(),
             TopicRole::Table | TopicRole::KeylessTable
         );
-        if is_of_table && !self.topics.contains_key(name) && self.topics.len() < TOPICS_MAX {
+        if is_of_table {
             let state = TopicState {
                 name: name.clone(),
                 table: record.route.table.clone(),
                 identity: None,
+                offsets: BTreeMap::new(),
             };
-            self.topics.insert(name.clone(), state);
-            self.due
-                .push_back((Instant::now() + INTERVAL, name.clone()));
+            self.include(state);
         }
         self.check(producer, name);
+    }
+
+    pub(super) fn include(&mut self, state: TopicState) {
+        if !self.topics.contains_key(&state.name) && self.topics.len() < WATCHED_TOPICS_MAX {
+            self.due
+                .push_back((Instant::now() + INTERVAL, state.name.clone()));
+            self.topics.insert(state.name.clone(), state);
+        }
+    }
+
+    /// Reports where these records have been written, even if their transaction fails.
+    pub(super) fn report_offsets(&self, producer: &Producer, records: &[Record]) {
+        let mut topics = BTreeMap::<&str, BTreeMap<i32, Range<u64>>>::new();
+        let mut acknowledged = producer.take_acknowledged();
+        acknowledged.retain(|(index, ..)| *index < records.len());
+        let is_run = |one: &(usize, i32, u64), next: &(usize, i32, u64)| {
+            (next.1, next.2) == (one.1, one.2 + 1)
+                && Arc::ptr_eq(&records[one.0].route, &records[next.0].route)
+        };
+        for run in acknowledged.chunk_by(is_run) {
+            let (index, partition, start) = run[0];
+            let end = start + run.len() as u64;
+            let partitions = topics.entry(&records[index].route.topic).or_default();
+            let range = partitions.entry(partition).or_insert(start..end);
+            *range = range.start.min(start)..end;
+        }
+        for (name, offsets) in topics {
+            if let Some(known) = self.topics.get(name).filter(|one| one.identity.is_some()) {
+                // It fails only if the sink is closing.
+                let _ = self.reports.blocking_send(TopicState {
+                    offsets,
+                    ..known.clone()
+                });
+            }
+        }
     }
 
     pub(super) fn partitions(&self, name: &str) -> Option<u32> {
@@ -83,14 +119,22 @@ impl Watch {
         .identity() else {
             return false;
         };
-        let state = TopicState {
-            identity,
+        let has_changed = std::mem::replace(&mut known.identity, identity) != identity;
+        let ends = identity.and_then(|topic| {
+            let admin = producer.native();
+            admin
+                .end_offsets(name, topic.partitions, REQUEST_TIMEOUT)
+                .ok()
+        });
+        let offsets = ends
+            .into_iter()
+            .flatten()
+            .map(|(partition, end)| (partition, end..end));
+        // It fails only if the sink is closing.
+        let _ = self.reports.blocking_send(TopicState {
+            offsets: offsets.collect(),
             ..known.clone()
-        };
-        let has_changed = state != *known;
-        if has_changed && self.reports.try_send(state.clone()).is_ok() {
-            *known = state;
-        }
+        });
         has_changed
     }
 }

@@ -1,0 +1,106 @@
+//! Tests what a Kafka sink does if a topic loses records, or rejects rows without a key.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use kingbus_base::types::NodeId;
+use kingbus_base::version::Version;
+use kingbus_cdc::event::{Change, ChangeKind, Event};
+use kingbus_sink::worker::{Facts, Input};
+use kingbus_sink::{TopicIdentity, TopicState, Worker};
+use serde_json::json;
+
+use crate::support::{Node, boundary, row};
+use crate::tables::stale;
+
+fn start(node: &mut Node) {
+    node.worker = Worker::new("s", NodeId(1));
+    node.worker.inform(Facts {
+        version: Version::LAST,
+        ..Facts::default()
+    });
+    node.wait(5_000);
+}
+
+fn report(node: &mut Node, offsets: &[(i32, Range<u64>)]) {
+    node.step(Input::Topic(TopicState {
+        name: "s.d.t".to_owned(),
+        table: Arc::new(("d".to_owned(), "t".to_owned())),
+        identity: Some(TopicIdentity {
+            id: 1,
+            partitions: 2,
+        }),
+        offsets: offsets.iter().cloned().collect(),
+    }));
+    node.wait(2_000);
+}
+
+#[test]
+fn offset_that_goes_back_makes_the_table_stale_even_after_a_takeover() {
+    for (is_taken_over, offsets, has_lost) in [
+        (false, &[(0, 8..9)][..], false),
+        (false, &[(0, 7..20), (1, 5..50)], true),
+        (false, &[(0, 9..9), (1, 4..4)], true),
+        (true, &[(0, 8..8), (1, 5..5)], false),
+        (true, &[(0, 8..8)], false),
+        (true, &[(0, 8..8), (1, 4..4)], true),
+    ] {
+        let mut node = Node::new(json!({ "kafka": "k" }));
+        start(&mut node);
+        report(&mut node, &[(0, 0..0), (1, 5..5)]);
+        report(&mut node, &[(0, 0..8)]);
+        if is_taken_over {
+            start(&mut node);
+        }
+        report(&mut node, offsets);
+        assert_eq!(
+            stale(&node) == ["d.t topic-changed"],
+            has_lost,
+            "{offsets:?}"
+        );
+    }
+}
+
+#[test]
+fn exactly_once_sink_advises_the_position_that_kafka_still_has() {
+    let mut node = Node::new(json!({ "kafka": "k", "delivery": "exactly-once" }));
+    let insert = |scn| {
+        vec![
+            Event::Change(row(ChangeKind::Upsert, scn, "1")),
+            boundary(scn),
+        ]
+    };
+    node.feed(insert(1));
+    let earlier = node.position_record.clone();
+    node.feed(insert(2));
+    node.position_record = earlier;
+    start(&mut node);
+    let failure = node.log.stored().sink.failure.expect("it has stopped");
+    assert!(failure.ends_with("--after 1`"), "{failure}");
+    assert_eq!(stale(&node), ["*.* topic-changed"]);
+}
+
+#[test]
+fn rows_without_a_key_are_withheld_and_other_tables_are_delivered() {
+    for delivery in ["at-least-once", "exactly-once"] {
+        let mut node = Node::new(json!({ "kafka": "k", "delivery": delivery }));
+        node.compacted_topic = Some("s.d.t");
+        let other = |scn| Change {
+            table: Arc::new(("d".to_owned(), "other".to_owned())),
+            ..row(ChangeKind::Upsert, scn, "")
+        };
+        for first in [1, 4] {
+            let changes = [
+                row(ChangeKind::Upsert, first, "1"),
+                row(ChangeKind::Delete, first + 1, ""),
+                other(first + 2),
+            ];
+            let events = changes.map(|change| [boundary(change.scn.0 - 1), Event::Change(change)]);
+            node.feed([events.concat(), vec![boundary(first + 2)]].concat());
+        }
+        let ids = Vec::from_iter(node.delivered.iter().map(|record| &*record.id));
+        assert_eq!(ids, ["1/1", "3/1", "4/1", "6/1"]);
+        assert_eq!(node.log.stored().position.scn.0, 6);
+        assert_eq!(stale(&node), ["d.t rejected"]);
+    }
+}
