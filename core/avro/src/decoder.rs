@@ -61,12 +61,23 @@ impl Codec for Decoder {
         )
     }
 
-    fn delete(&self, message: &[u8], at: Stamp) -> Option<Bytes> {
+    fn delete(&self, message: &[u8], at: Stamp, only: Option<&[String]>) -> Option<Bytes> {
         let Some(id) = id_of(message) else {
-            return JsonCodec.delete(message, at);
+            return JsonCodec.delete(message, at, only);
         };
         let (schema, mut envelope) = self.decode(id, message)?;
-        let row = std::mem::replace(field(&mut envelope, "after")?, null());
+        let mut row = std::mem::replace(field(&mut envelope, "after")?, null());
+        if let Some(only) = only {
+            let Value::Union(_, image) = &mut row else {
+                return None;
+            };
+            let Value::Record(columns) = &mut **image else {
+                return None;
+            };
+            for (_, value) in columns.iter_mut().filter(|(name, _)| !only.contains(name)) {
+                blank(value)?;
+            }
+        }
         *field(&mut envelope, "before")? = row;
         replace(&mut envelope, "op", "d".into());
         stamp(&mut envelope, at);
@@ -106,6 +117,27 @@ fn replace(record: &mut Value, name: &str, new: Value) {
         Some(value) => *value = new,
         None => {}
     }
+}
+
+/// Replaces a value with one of its type that says nothing about the row.
+fn blank(value: &mut Value) -> Option<()> {
+    *value = match value {
+        Value::Union(_, inner) if **inner == Value::Null => return Some(()),
+        // The other branch is null.
+        Value::Union(branch @ (0 | 1), _) => Value::Union(1 - *branch, Box::new(Value::Null)),
+        Value::Record(fields) => return fields.iter_mut().try_for_each(|(_, field)| blank(field)),
+        Value::Boolean(_) => Value::Boolean(false),
+        Value::Int(_) => Value::Int(0),
+        Value::Long(_) => Value::Long(0),
+        Value::Float(_) => Value::Float(0.0),
+        Value::Double(_) => Value::Double(0.0),
+        Value::String(_) => Value::String(String::new()),
+        Value::Bytes(_) => Value::Bytes(vec![0]),
+        Value::Decimal(_) => Value::Decimal(apache_avro::Decimal::new([0]).ok()?),
+        Value::Array(_) => Value::Array(Vec::new()),
+        _ => return None,
+    };
+    Some(())
 }
 
 fn stamp(record: &mut Value, at: Stamp) {

@@ -59,6 +59,17 @@ impl ColumnRules {
         rules.may_hide_renamed |= self.lacks_history;
         Some(rules)
     }
+
+    /// Returns the columns of a table that are known to be neither excluded nor masked.
+    pub fn visible_columns(&self, table: &Name) -> Vec<String> {
+        let history = self.history.as_ref();
+        let definition = history.and_then(|history| history.last_definition(table, u64::MAX));
+        let columns = definition.into_iter().flat_map(|(_, known)| &known.columns);
+        columns
+            .map(|column| column.name.clone())
+            .filter(|name| *self.selection.treatment(table, name) == Treatment::Include)
+            .collect()
+    }
 }
 
 impl Scope {

@@ -116,6 +116,8 @@ pub struct SnapshotOptions {
     pub extends_until: bool,
     /// A failure suspends the snapshot instead of ending the stream.
     pub retries_failures: bool,
+    /// Read nothing after a [pausing](crate::snapshot::Milestone::pauses) milestone until it is resumed.
+    pub pauses: bool,
     /// Refuse tables without a key, because the consumer is not told where they start.
     pub needs_keys: bool,
 }

@@ -6,7 +6,7 @@ use kingbus_base::sql::identifier;
 pub const TOPIC_BYTES_MAX: usize = 249;
 
 /// The field that Debezium's `ByLogicalTableRouter` adds to a key.
-pub(crate) const TABLE_FIELD: &str = "__dbz__physicalTableIdentifier";
+pub const TABLE_FIELD: &str = "__dbz__physicalTableIdentifier";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Routing {

@@ -36,8 +36,14 @@ pub(crate) struct Intake {
     lines: u64,
     /// The number of unfinished snapshot jobs.
     jobs: usize,
-    /// The boundary whose milestones wait for a comparison, with its progress if that has changed.
-    boundary: Option<Option<Box<Progress>>>,
+    /// Only there may records be added that are not from the stream.
+    is_at_boundary: bool,
+    /// The progress that has to be stored together with the end of a sweep.
+    progress: Option<Box<Progress>>,
+    /// Whether the stream's snapshot waits to be resumed.
+    is_paused: bool,
+    /// The result of a sweep, until the next boundary.
+    swept: Option<Result<Swept, String>>,
     /// The stream's latest warning.
     warning: Option<String>,
     snapshot_delay: Option<String>,
@@ -48,7 +54,10 @@ impl Intake {
         let position = &claimed.position;
         Intake {
             headers: Headers::new(&config, claimed),
-            boundary: None,
+            is_at_boundary: position.lines == 0,
+            progress: None,
+            is_paused: false,
+            swept: None,
             config,
             reads,
             routes: BTreeMap::new(),
@@ -72,9 +81,16 @@ impl Intake {
         &mut self.reads
     }
 
-    /// Whether it takes no events until a topic has been loaded or swept.
+    /// Whether the snapshot waits until a topic has been loaded or swept.
     pub(crate) fn is_waiting(&self) -> bool {
-        self.boundary.is_some()
+        self.is_paused
+    }
+
+    /// Returns true once for each pause, when the snapshot may continue.
+    pub(crate) fn take_resumption(&mut self) -> bool {
+        let resumes = self.is_paused && self.reads.is_settled() && !self.reads.is_waiting();
+        self.is_paused &= !resumes;
+        resumes
     }
 
     pub(crate) fn warning(&self, stored: &Assignment) -> Option<String> {
@@ -91,6 +107,12 @@ impl Intake {
         stored: &Assignment,
         queue: &mut Queue,
     ) -> Result<(), End> {
+        if matches!(
+            event,
+            Event::Change(_) | Event::Stale { .. } | Event::Lost { .. }
+        ) {
+            self.is_at_boundary = false;
+        }
         match event {
             Event::Change(change) => self.change(change, &stored.delivery, queue)?,
             Event::Boundary {
@@ -113,8 +135,11 @@ impl Intake {
                 {
                     self.compacted.clear();
                 }
+                self.is_paused |=
+                    self.config.policy.compares() && milestones.iter().any(Milestone::pauses);
                 self.reads.queue(milestones)?;
-                self.boundary = Some(progress);
+                self.progress = progress.or(self.progress.take());
+                self.is_at_boundary = true;
                 self.resume(stored, queue);
             }
             Event::Stale {
@@ -161,17 +186,21 @@ impl Intake {
         Ok(())
     }
 
-    /// Continues with the current boundary. Its progress is stored only with the results of all milestones.
+    /// Continues with the milestones, unless a transaction is open. The progress is stored only with the
+    /// results of all of them.
     pub(crate) fn resume(&mut self, stored: &Assignment, queue: &mut Queue) {
-        if !self.is_waiting() {
+        if !self.is_at_boundary {
             return;
         }
+        if let Some(result) = self.swept.take() {
+            self.take_swept(result, stored, queue);
+        }
         let changes = self.reads.take(self.scn, stored, queue);
-        let progress = self.boundary.take_if(|_| changes.is_some()).flatten();
+        let progress = self.progress.take_if(|_| self.reads.is_settled());
         queue.push_advance(Advance {
             is_boundary: true,
             progress,
-            ..self.advance(changes.unwrap_or_default())
+            ..self.advance(changes)
         });
     }
 
@@ -189,9 +218,14 @@ impl Intake {
             self.compacted.clear();
         }
         self.compacted.insert(topic);
+        self.reads.read_back.await_records(queue);
     }
 
-    pub(crate) fn swept(
+    pub(crate) fn swept(&mut self, result: Result<Swept, String>) {
+        self.swept = Some(result);
+    }
+
+    fn take_swept(
         &mut self,
         result: Result<Swept, String>,
         stored: &Assignment,
@@ -212,7 +246,7 @@ impl Intake {
             .expect("it is being swept")
             .clone();
         let route = self.route(table);
-        if leftovers.iter().any(|delete| delete.has_other_spellings) {
+        if leftovers.iter().any(|delete| delete.may_delete_other_row) {
             self.reads.require_second_repair();
         }
         for Leftover { key, value, .. } in leftovers {
@@ -236,6 +270,7 @@ impl Intake {
                 ..self.advance(Vec::new())
             });
         }
+        self.reads.read_back.await_records(queue);
     }
 
     fn change(&mut self, change: Change, stored: &Delivery, queue: &mut Queue) -> Result<(), End> {

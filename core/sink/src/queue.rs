@@ -144,7 +144,7 @@ impl Queue {
     }
 
     pub(crate) fn push_advance(&mut self, mut advance: Advance) {
-        let after = self.records_done + self.records.len() as u64;
+        let after = self.records_pushed();
         let is_superseded =
             |(at, last): &mut (u64, Advance)| *at == after && last.changes.is_empty();
         if let Some((_, last)) = self.advances.pop_back_if(is_superseded) {
@@ -158,8 +158,8 @@ impl Queue {
         self.advances.push_back((after, advance));
     }
 
-    /// Replaces each record for which `withhold` returns changes with those. They join the next advance. Returns
-    /// the changes that no advance follows. No batch may be in flight.
+    /// Replaces each record for which `withhold` returns changes with those. They join the next advance.
+    /// Returns the changes that no advance follows. No batch may be in flight.
     pub(crate) fn withhold(
         &mut self,
         withhold: impl Fn(&Record) -> Option<Vec<DeliveryChange>>,
@@ -209,19 +209,26 @@ impl Queue {
         !self.has_batch() && self.advances_within(0).next().is_none()
     }
 
-    /// Returns the number of reads whose starts it has.
-    pub(crate) fn reads(&self) -> usize {
-        let changes = self
+    /// Keeps the reads that start in it from repairing a mark that is stored before them.
+    pub(crate) fn abandon_reads(&mut self) {
+        for change in self
             .advances
-            .iter()
-            .flat_map(|(_, advance)| &advance.changes);
-        changes
-            .filter(|change| matches!(change, DeliveryChange::StartRead { .. }))
-            .count()
+            .iter_mut()
+            .flat_map(|(_, one)| &mut one.changes)
+        {
+            if let DeliveryChange::StartRead { tables, .. } = change {
+                *change = DeliveryChange::RequestRepair(tables.clone());
+            }
+        }
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
-        self.records.is_empty() && self.advances.is_empty()
+    pub(crate) fn records_done(&self) -> u64 {
+        self.records_done
+    }
+
+    /// Includes those that are done.
+    pub(crate) fn records_pushed(&self) -> u64 {
+        self.records_done + self.records.len() as u64
     }
 
     pub(crate) fn starts_with_dead_letter(&self) -> bool {

@@ -1,7 +1,8 @@
 //! Tracks the one [comparison](crate::comparison) that a sink has at a time.
 //!
-//! The topic is loaded and swept only while the queue is empty and the stream waits. The comparison thus
-//! sees every record, either in the topic or on its way there.
+//! The snapshot pauses while the topic is loaded or swept, but changes are still delivered. The load starts
+//! between two batches, and all later ones are filtered. The comparison thus sees every record, either in the
+//! topic or on its way there.
 
 use std::sync::Arc;
 
@@ -10,7 +11,8 @@ use kingbus_binlog::scn::Scn;
 use kingbus_cdc::ColumnRules;
 use kingbus_schema::Name;
 
-use crate::comparison::Request;
+use crate::comparison::{HiddenColumns, Request};
+use crate::queue::Queue;
 use crate::worker::Output;
 
 #[derive(Debug, Default)]
@@ -18,6 +20,8 @@ pub(crate) struct ReadBack {
     comparison: Option<(Request, Stage)>,
     /// As of the latest milestone.
     rules: ColumnRules,
+    /// The next sweep waits until this many records are done: the table's rows, and the earlier deletes.
+    sweeps_after: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,7 +35,7 @@ enum Stage {
 
 impl ReadBack {
     pub(crate) fn start(&mut self, request: Request) {
-        assert!(!self.holds_stream());
+        assert!(!self.holds_snapshot());
         self.comparison = Some((request, Stage::LoadDue));
     }
 
@@ -48,29 +52,29 @@ impl ReadBack {
         self.comparison.as_ref().map(|(request, _)| &request.table)
     }
 
-    pub(crate) fn holds_stream(&self) -> bool {
+    pub(crate) fn holds_snapshot(&self) -> bool {
         self.stage().is_some_and(|stage| stage != Stage::Filtering)
     }
 
     /// Whether batches pass through the comparison.
-    pub(crate) fn is_loaded(&self) -> bool {
-        matches!(self.stage(), Some(Stage::Filtering | Stage::SweepDue))
+    pub(crate) fn filters(&self) -> bool {
+        self.stage().is_some_and(|stage| stage != Stage::LoadDue)
     }
 
-    pub(crate) fn is_calling(&self) -> bool {
-        matches!(self.stage(), Some(Stage::Loading | Stage::Sweeping))
+    pub(crate) fn is_sweeping(&self) -> bool {
+        matches!(self.stage(), Some(Stage::SweepDue | Stage::Sweeping))
     }
 
-    /// Returns the call that is due. The queue must be empty.
-    pub(crate) fn call(&mut self, scn: Scn) -> Option<Output> {
+    /// Returns the call that is due. No batch may be in flight.
+    pub(crate) fn call(&mut self, scn: Scn, queue: &Queue) -> Option<Output> {
         let (request, stage) = self.comparison.as_mut()?;
         let (next, output) = match stage {
             Stage::LoadDue => (Stage::Loading, Output::LoadTopic(request.clone())),
-            Stage::SweepDue => (
+            Stage::SweepDue if queue.records_done() >= self.sweeps_after => (
                 Stage::Sweeping,
-                Output::Sweep(scn, self.rules.of(&request.table)),
+                Output::Sweep(scn, HiddenColumns::of(&self.rules, &request.table)),
             ),
-            Stage::Loading | Stage::Filtering | Stage::Sweeping => return None,
+            Stage::Loading | Stage::Filtering | Stage::SweepDue | Stage::Sweeping => return None,
         };
         *stage = next;
         Some(output)
@@ -89,6 +93,11 @@ impl ReadBack {
             self.advance(Stage::Filtering, Stage::SweepDue);
         }
         is_compared
+    }
+
+    /// Makes the next sweep wait for all that is in the queue.
+    pub(crate) fn await_records(&mut self, queue: &Queue) {
+        self.sweeps_after = queue.records_pushed();
     }
 
     pub(crate) fn continue_sweep(&mut self) {

@@ -12,9 +12,9 @@ use kingbus_cdc::StreamOptions;
 use kingbus_cdc::event::{ChangeKind, Defect, Event};
 use kingbus_cdc::snapshot::{Milestone, SnapshotOptions};
 use kingbus_schema::Name;
-use kingbus_schema::filter::{TableRules, pattern_of};
+use kingbus_schema::filter::pattern_of;
 
-use crate::comparison::{Purpose, Request};
+use crate::comparison::{HiddenColumns, Purpose, Request};
 use crate::worker::Assignment;
 use crate::{Config, Partition, Record, RecordKind, Route, tables};
 
@@ -25,7 +25,7 @@ pub struct Verification {
     scn: Scn,
     read_at: Option<Scn>,
     is_complete: bool,
-    rules: Option<TableRules>,
+    rules: Option<HiddenColumns>,
     /// Why the rows that were read may not be the table's.
     doubt: Option<String>,
     /// Why the read is delayed.
@@ -130,7 +130,9 @@ impl Verification {
                 Event::Lost { tables, text, .. } if tables.contains(&self.tables()) => {
                     return Err(text);
                 }
-                Event::ColumnRules(rules) => self.rules = rules.of(&self.route.table),
+                Event::ColumnRules(rules) => {
+                    self.rules = HiddenColumns::of(&rules, &self.route.table)
+                }
                 Event::SnapshotWaiting(text) => self.delay = Some(text),
                 Event::Failed(refusal) => return Err(refusal.text),
                 Event::Change(_)
@@ -148,8 +150,8 @@ impl Verification {
         self.is_complete
     }
 
-    pub fn column_rules(&self) -> Option<TableRules> {
-        self.rules
+    pub fn column_rules(&self) -> Option<HiddenColumns> {
+        self.rules.clone()
     }
 
     /// Returns why a table without differences still does not count as checked.

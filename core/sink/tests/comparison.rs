@@ -7,7 +7,7 @@ use kingbus_api::sink_tables::TopicDifferences;
 use kingbus_binlog::scn::Scn;
 use kingbus_schema::filter::TableRules;
 use kingbus_sink::comparison::{
-    Comparison, JsonCodec, Purpose, Request, SINK_HEADER, Stamp, TopicRecord,
+    Comparison, HiddenColumns, JsonCodec, Purpose, Request, SINK_HEADER, Stamp, TopicRecord,
 };
 use kingbus_sink::{Partition, Record, RecordKind, Route};
 use serde_json::{Value, json};
@@ -67,9 +67,10 @@ impl Topic {
     }
 
     fn load(&self, request: &Request) -> Comparison {
-        let mut comparison =
-            Comparison::new(request.clone(), 1, 0, Box::new(Vec::new())).expect("in memory");
+        let mut comparison = Comparison::new(request.clone(), 0, Box::new(Vec::new()));
+        comparison.start_load(1);
         comparison.load(&self.0, &JsonCodec).expect("loaded");
+        comparison.end_load(false);
         comparison
     }
 
@@ -182,13 +183,78 @@ fn only_keys_that_this_sink_wrote_for_this_table_are_deleted() {
 }
 
 #[test]
-fn key_in_an_earlier_format_is_not_deleted() {
+fn rows_are_sent_again_after_the_deletes_of_their_earlier_keys() {
     let wider = Record {
         key: r#"{"id":1,"v":0}"#.into(),
         ..v(1, 0)
     };
-    let (sent, found) = Topic::of(&[v(1, 0)]).repair(&request(Purpose::Repair), as_reads([&wider]));
-    assert_eq!((sent, found.undeletable), (vec![wider.key], 1));
+    let mut topic = Topic::of(&[v(1, 0)]);
+    for expected in [
+        vec![wider.key.clone(), key(1)],
+        vec![wider.key.clone()],
+        Vec::new(),
+    ] {
+        let (sent, found) = topic.repair(&request(Purpose::Repair), as_reads([&wider]));
+        assert_eq!((sent, found.undeletable), (expected, 0));
+    }
+}
+
+#[test]
+fn key_that_is_written_at_any_step_is_not_deleted() {
+    let topic = Topic::of(&[1, 2, 3, 4, 5].map(|id| v(id, 0)));
+    let mut comparison = Comparison::new(request(Purpose::Repair), 0, Box::new(Vec::new()));
+    let write = |comparison: &mut Comparison, id| {
+        comparison
+            .filter(&mut vec![v(id, 1)], &JsonCodec)
+            .expect("filtered");
+    };
+    write(&mut comparison, 1);
+    comparison.start_load(1);
+    comparison.load(&topic.0[..2], &JsonCodec).expect("loaded");
+    write(&mut comparison, 2);
+    write(&mut comparison, 3);
+    comparison.load(&topic.0[2..], &JsonCodec).expect("loaded");
+    comparison.end_load(false);
+    let found = comparison
+        .sweep(&topic.0, &JsonCodec, NOW, None)
+        .expect("swept");
+    write(&mut comparison, 4);
+    let mut deletes = Vec::from_iter(found.into_iter().map(|delete| Record {
+        kind: RecordKind::Leftover,
+        key: delete.key,
+        value: delete.value,
+        ..v(0, 0)
+    }));
+    comparison
+        .filter(&mut deletes, &JsonCodec)
+        .expect("filtered");
+    assert_eq!(
+        Vec::from_iter(deletes.into_iter().map(|one| one.key)),
+        [key(5)]
+    );
+    comparison.finish().expect("it has found all leftovers");
+}
+
+#[test]
+fn topic_that_expires_loses_its_leftovers_but_proves_nothing() {
+    let topic = Topic::of(&[v(2, 0)]);
+    for purpose in [Purpose::Repair, Purpose::Verification] {
+        let mut comparison = topic.load(&request(purpose));
+        comparison.end_load(true);
+        comparison
+            .filter(&mut as_reads(&[v(1, 0)]), &JsonCodec)
+            .expect("filtered");
+        let deletes = comparison
+            .sweep(&topic.0, &JsonCodec, NOW, None)
+            .expect("swept");
+        assert_eq!(deletes[0].key, key(2));
+        let found = comparison
+            .finish()
+            .ok()
+            .map(|found| [found.missing, found.leftover]);
+        assert_eq!(found, (purpose == Purpose::Verification).then_some([0, 1]));
+        assert!(comparison.doubt().is_some());
+    }
 }
 
 #[test]
@@ -241,7 +307,7 @@ fn row_is_sent_again_after_the_delete_of_another_spelling_of_its_key() {
     let deletes = comparison
         .sweep(&topic.0, &JsonCodec, NOW, None)
         .expect("swept");
-    let have_others = deletes.iter().map(|delete| delete.has_other_spellings);
+    let have_others = deletes.iter().map(|delete| delete.may_delete_other_row);
     assert_eq!(Vec::from_iter(have_others), [true, false]);
 
     for expected in [&["Bob", "bob", "eve"][..], &["Bob"]] {
@@ -261,8 +327,50 @@ fn under_rules(fingerprint: u64, record: Record) -> Record {
     }
 }
 
+fn hidden(may_hide_renamed: bool, visible: &str) -> HiddenColumns {
+    HiddenColumns {
+        rules: TableRules {
+            fingerprint: 7,
+            may_hide_renamed,
+        },
+        visible: vec![visible.to_owned()],
+    }
+}
+
 #[test]
-fn leftover_that_may_have_a_hidden_value_is_neither_deleted_nor_shown() {
+fn delete_omits_the_values_that_have_been_hidden() {
+    let column = |name, optional| json!({ "field": name, "type": "string", "optional": optional });
+    let columns =
+        json!([{ "field": "id", "type": "int32" }, column("a", true), column("b", false)]);
+    let row = json!({ "id": 1, "a": "secret", "b": "secret" });
+    let debezium =
+        json!({ "op": "u", "before": row, "after": row, "source": { "db": "d", "table": "t" } });
+    let schema = json!({ "fields": [{ "field": "after", "fields": columns }] });
+    let maxwell =
+        json!({ "type": "update", "database": "d", "table": "t", "data": row, "old": row });
+    for (value, pointer, expected) in [
+        (debezium.clone(), "/before", json!({ "id": 1 })),
+        (maxwell, "/data", json!({ "id": 1 })),
+        (
+            json!({ "schema": schema, "payload": debezium }),
+            "/payload/before",
+            json!({ "id": 1, "a": null, "b": "" }),
+        ),
+    ] {
+        let mut topic = Topic::default();
+        topic.append(key(1), value.to_string().into(), Some(SINK.into()));
+        let mut comparison = topic.load(&request(Purpose::Repair));
+        let deletes = comparison
+            .sweep(&topic.0, &JsonCodec, NOW, Some(&hidden(false, "id")))
+            .expect("swept");
+        let delete: Value = serde_json::from_slice(&deletes[0].value).expect("JSON");
+        assert_eq!(delete.pointer(pointer), Some(&expected));
+        assert!(!delete.to_string().contains("secret"), "{delete}");
+    }
+}
+
+#[test]
+fn leftover_whose_key_may_be_hidden_is_neither_deleted_nor_shown() {
     let topic = Topic::of(&[
         v(1, 0),
         under_rules(6, v(2, 0)),
@@ -273,12 +381,13 @@ fn leftover_that_may_have_a_hidden_value_is_neither_deleted_nor_shown() {
         let mut comparison = topic.load(&request(Purpose::Repair));
         let mut table = as_reads(&[under_rules(7, v(5, 0))]);
         comparison.filter(&mut table, &JsonCodec).expect("filtered");
-        let rules = Some(TableRules {
-            fingerprint: 7,
-            may_hide_renamed,
-        });
         let deletes = comparison
-            .sweep(&topic.0, &JsonCodec, NOW, rules)
+            .sweep(
+                &topic.0,
+                &JsonCodec,
+                NOW,
+                Some(&hidden(may_hide_renamed, "v")),
+            )
             .expect("swept");
         let examples = comparison.finish().expect("complete").examples;
         for id in 1..=4 {

@@ -12,9 +12,9 @@ use kingbus_binlog::scn::Scn;
 use kingbus_cdc::event::{Change, ChangeKind, Event};
 use kingbus_log::state::catalog::Catalog;
 use kingbus_log::state::cdc::{CdcChange, Checkpoint, SinkDefinition};
-use kingbus_sink::comparison::Swept;
+use kingbus_sink::comparison::{ReadError, Swept};
 use kingbus_sink::worker::{Assignment, FenceError, Input, Output, Proposal, TICK_MS};
-use kingbus_sink::{Config, Failure, Record, Worker};
+use kingbus_sink::{Config, Failure, Record, TopicState, Worker};
 use serde_json::Value;
 
 pub(crate) struct Log {
@@ -40,6 +40,9 @@ pub(crate) struct Node {
     pub fence_error: Option<FenceError>,
     /// What a comparison finds. Without it, topics cannot be read.
     pub differences: Option<TopicDifferences>,
+    /// Whether the test itself ends a load.
+    pub is_load_slow: bool,
+    pub resumptions: usize,
     pub now_ms: u64,
 }
 
@@ -101,6 +104,8 @@ impl Node {
             position_record: None,
             fence_error: None,
             differences: None,
+            is_load_slow: false,
+            resumptions: 0,
             now_ms: 0,
         }
     }
@@ -158,8 +163,18 @@ impl Node {
                     Some(error) => Err(error.clone()),
                     None => Ok(self.position_record.clone()),
                 }),
-                Output::LoadTopic(_) if self.differences.is_some() => Input::TopicLoaded(Ok(())),
-                Output::LoadTopic(_) => Input::TopicLoaded(Err("it cannot be read".to_owned())),
+                Output::LoadTopic(request) if self.differences.is_some() => {
+                    Input::TopicLoaded(Ok(TopicState {
+                        name: request.topic,
+                        table: request.table,
+                        identity: None,
+                        offsets: Default::default(),
+                    }))
+                }
+                Output::LoadTopic(_) if self.is_load_slow => continue,
+                Output::LoadTopic(_) => {
+                    Input::TopicLoaded(Err(ReadError::Impossible("it cannot be read".to_owned())))
+                }
                 Output::Sweep(..) => {
                     let differences = self.differences.clone().expect("a topic was loaded");
                     Input::Swept(Ok(Swept::Done(differences)))
@@ -167,6 +182,10 @@ impl Node {
                 Output::Close => Input::Closed,
                 Output::Reread(jobs) => {
                     self.rereads.extend(jobs.into_iter().map(|job| job.tables));
+                    continue;
+                }
+                Output::ResumeSnapshot => {
+                    self.resumptions += 1;
                     continue;
                 }
                 Output::Warning(_) => continue,

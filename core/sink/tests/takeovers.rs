@@ -63,7 +63,7 @@ impl Node {
                 self.response = None;
                 Input::Closed
             }
-            Some(Output::Reread(_) | Output::Warning(_)) => return,
+            Some(Output::Reread(_) | Output::ResumeSnapshot | Output::Warning(_)) => return,
             None => self.next_input(world, leads, luck),
         };
         self.worker.step(input, world.now_ms);

@@ -3,9 +3,14 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use kingbus_api::sink_tables::{StaleReason, TableSet};
+use kingbus_api::stream_position::Job;
 use kingbus_base::types::NodeId;
 use kingbus_base::version::Version;
+use kingbus_binlog::scn::Scn;
 use kingbus_cdc::event::{Change, ChangeKind, Event};
+use kingbus_cdc::snapshot::Milestone;
+use kingbus_sink::comparison::ReadError;
 use kingbus_sink::worker::{Facts, Input};
 use kingbus_sink::{TopicIdentity, TopicState, Worker};
 use serde_json::json;
@@ -17,7 +22,6 @@ fn start(node: &mut Node) {
     node.worker = Worker::new("s", NodeId(1));
     node.worker.inform(Facts {
         version: Version::LAST,
-        ..Facts::default()
     });
     node.wait(5_000);
 }
@@ -103,4 +107,42 @@ fn rows_without_a_key_are_withheld_and_other_tables_are_delivered() {
         assert_eq!(node.log.stored().position.scn.0, 6);
         assert_eq!(stale(&node), ["d.t rejected"]);
     }
+}
+
+#[test]
+fn changes_are_delivered_while_a_topic_is_loaded() {
+    let mut node = Node::new(json!({ "kafka": "k", "repair": "compare" }));
+    node.is_load_slow = true;
+    let job = Job {
+        tables: "d.t".to_owned(),
+        ..Job::default()
+    };
+    node.feed(vec![
+        Event::Stale {
+            scn: Scn(1),
+            tables: TableSet::Table(("d".to_owned(), "t".to_owned())),
+            reason: StaleReason::Cascade,
+        },
+        Event::Boundary {
+            scn: Scn(1),
+            progress: None,
+            milestones: vec![Milestone::JobStarted(job)],
+        },
+    ]);
+    node.feed(vec![
+        Event::Change(row(ChangeKind::Upsert, 2, "1")),
+        boundary(2),
+    ]);
+    assert_eq!(
+        (
+            node.log.stored().position.scn.0,
+            node.delivered.len(),
+            node.resumptions
+        ),
+        (2, 1, 0)
+    );
+    node.step(Input::TopicLoaded(Err(
+        ReadError::Impossible(String::new()),
+    )));
+    assert_eq!(node.resumptions, 1);
 }

@@ -24,3 +24,15 @@ pub enum Milestone {
     Suspended(String),
     Resumed,
 }
+
+impl Milestone {
+    /// Whether a sink may need time for a comparison after it. A table without a key has none, and its rows
+    /// must follow its start at once.
+    pub fn pauses(&self) -> bool {
+        match self {
+            Milestone::JobStarted(_) | Milestone::TableEnded(_) | Milestone::JobEnded(_) => true,
+            Milestone::TableStarted { has_key, .. } => *has_key,
+            Milestone::Cancelled(_) | Milestone::Suspended(_) | Milestone::Resumed => false,
+        }
+    }
+}

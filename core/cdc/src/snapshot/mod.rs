@@ -86,6 +86,9 @@ pub(crate) struct Snapshot {
     limit_max: u64,
     is_rate_limited: bool,
     needs_keys: bool,
+    pauses: bool,
+    /// Live changes continue meanwhile.
+    is_paused: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -116,6 +119,7 @@ impl Snapshot {
             limit_max: paced_rows.or(options.chunk_rows_max).unwrap_or(u64::MAX),
             is_rate_limited: paced_rows.is_some(),
             needs_keys: options.needs_keys,
+            pauses: options.pauses,
             ..Snapshot::default()
         }
     }
@@ -130,7 +134,12 @@ impl Snapshot {
 
     /// Returns the milestones of the last step.
     pub(crate) fn take_milestones(&mut self) -> Vec<Milestone> {
+        self.is_paused = self.pauses && self.milestones.iter().any(Milestone::pauses);
         std::mem::take(&mut self.milestones)
+    }
+
+    pub(crate) fn resume(&mut self) {
+        self.is_paused = false;
     }
 
     pub(crate) fn next_request(&mut self, tables: &Tables) -> Result<Option<Request>, Refusal> {
@@ -140,7 +149,7 @@ impl Snapshot {
     }
 
     fn plan_request(&mut self, tables: &Tables) -> Option<Request> {
-        if self.has_job_update() {
+        if self.is_paused || self.has_job_update() {
             return None;
         }
         let target = self.target(tables)?;
@@ -243,7 +252,7 @@ impl Snapshot {
         };
         // Only an urgent request has a limit on its wait for a lagging server.
         let is_limited = plan.continues_scan() || self.readers[0].is_none_or(|read| read.is_urgent);
-        self.has_priority() && is_limited && plan.reply().is_none()
+        !self.is_paused && self.has_priority() && is_limited && plan.reply().is_none()
     }
 
     /// Whether the next chunk goes before the transactions that it does not reflect. Otherwise it follows
@@ -268,7 +277,7 @@ impl Snapshot {
             watermarks.scn.number() <= delivered.number()
                 || self.has_priority() && self.window.delivered().contains_set(&watermarks.high)
         };
-        self.has_job_update() || reply.is_some_and(has_passed)
+        !self.is_paused && (self.has_job_update() || reply.is_some_and(has_passed))
     }
 
     /// Returns the columns of the table that the next [`step`](Self::step) starts, if it starts one.

@@ -74,6 +74,13 @@ impl Changes {
         }
     }
 
+    /// Continues a snapshot that has [paused](crate::snapshot::Milestone::pauses).
+    pub fn resume_snapshot(&mut self) {
+        if let Some(snapshot) = &mut self.decoder.snapshot {
+            snapshot.resume();
+        }
+    }
+
     /// Queues a job after the current transaction. It adds no tables to the stream.
     pub fn reread(&mut self, job: Job) {
         if let Some(snapshot) = &mut self.decoder.snapshot {

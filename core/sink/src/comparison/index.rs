@@ -14,6 +14,8 @@ const BUCKET_BYTES: usize = 4_096;
 /// Enough for about 20 billion keys.
 const BUCKETS_MAX: u64 = 1 << 28;
 
+pub(super) const SENT: i64 = i64::MAX;
+
 /// Temporary storage. Only what has been written is read.
 pub trait Scratch: Send {
     fn read_at(&mut self, offset: u64, bytes: &mut [u8]) -> io::Result<()>;
@@ -22,7 +24,7 @@ pub trait Scratch: Send {
 
 pub(super) struct Index {
     scratch: Box<dyn Scratch>,
-    /// A power of two.
+    /// A power of two, or 0 until it is first used.
     buckets: u64,
 }
 
@@ -32,6 +34,7 @@ pub(super) struct Digest([u8; 14]);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Entry {
+    /// [`SENT`] if a record with its key has passed the filter.
     pub(super) offset: i64,
     /// The hash of its row. `None` if the record is no row of the table.
     pub(super) row: Option<u64>,
@@ -48,17 +51,20 @@ pub(super) struct Slot {
 }
 
 impl Index {
-    pub(super) fn new(mut scratch: Box<dyn Scratch>) -> io::Result<Index> {
-        scratch.write_at(0, &[0; BUCKET_BYTES])?;
-        Ok(Index {
+    pub(super) fn new(scratch: Box<dyn Scratch>) -> Index {
+        Index {
             scratch,
-            buckets: 1,
-        })
+            buckets: 0,
+        }
     }
 
     /// The slot is valid until the next call.
     pub(super) fn find(&mut self, digest: Digest) -> io::Result<Slot> {
         let mut bucket = [0; BUCKET_BYTES];
+        if self.buckets == 0 {
+            self.scratch.write_at(0, &bucket)?;
+            self.buckets = 1;
+        }
         loop {
             let start = (low_bits(&digest.0) & (self.buckets - 1)) * BUCKET_BYTES as u64;
             self.scratch.read_at(start, &mut bucket)?;
@@ -171,7 +177,7 @@ fn low_bits(bytes: &[u8]) -> u64 {
 
 #[test]
 fn entries_survive_growth() {
-    let mut index = Index::new(Box::new(Vec::new())).expect("in memory");
+    let mut index = Index::new(Box::new(Vec::new()));
     let entry = |number: i64| Entry {
         offset: number,
         row: (number % 2 == 0).then_some(number as u64),

@@ -8,8 +8,10 @@ use bytes::Bytes;
 use kingbus_api::input::time;
 use kingbus_base::fingerprint::Fingerprint;
 use kingbus_binlog::scn::Scn;
+use kingbus_cdc::routing::TABLE_FIELD;
 use kingbus_schema::Name;
 use serde::Serialize;
+use serde_json::Value;
 use serde_json::value::{RawValue, to_raw_value};
 
 /// An error or a report shows this much of a key.
@@ -20,8 +22,9 @@ pub trait Codec {
     /// Returns a key or value as JSON, in which a schema may be just a number.
     fn to_json<'a>(&self, message: &'a [u8]) -> Option<Cow<'a, [u8]>>;
 
-    /// Returns a delete of the row in this value, with the same schema.
-    fn delete(&self, value: &[u8], at: Stamp) -> Option<Bytes>;
+    /// Returns a delete of the row in this value, with the same schema. With `only`, the other columns are
+    /// left out, or are null or zero if the schema requires them.
+    fn delete(&self, value: &[u8], at: Stamp, only: Option<&[String]>) -> Option<Bytes>;
 }
 
 pub struct JsonCodec;
@@ -121,6 +124,23 @@ pub(super) fn key_format(key: &[u8], codec: &dyn Codec) -> Option<u64> {
     )))
 }
 
+/// Returns the columns whose values a key has.
+pub(super) fn key_columns(key: &[u8], codec: &dyn Codec) -> Option<Vec<String>> {
+    let json = codec.to_json(key)?;
+    let Message { payload, .. } = Message::parse(&json)?;
+    // Maxwell's keys also name the database and the table.
+    let is_maxwell = payload.0.contains_key("database")
+        && payload.0.contains_key("table")
+        && payload.0.keys().any(|name| name.starts_with("pk."));
+    let names = payload.0.into_keys().filter_map(|name| match &*name {
+        TABLE_FIELD => None,
+        "database" | "table" if is_maxwell => None,
+        _ if is_maxwell => Some(name.trim_start_matches("pk.").to_owned()),
+        _ => Some(name),
+    });
+    Some(names.collect())
+}
+
 /// Returns the JSON of each value in a key.
 pub(super) fn key_fields(key: &[u8], codec: &dyn Codec) -> Option<Vec<String>> {
     let json = codec.to_json(key)?;
@@ -143,11 +163,14 @@ impl Codec for JsonCodec {
         Some(message.into())
     }
 
-    fn delete(&self, value: &[u8], at: Stamp) -> Option<Bytes> {
+    fn delete(&self, value: &[u8], at: Stamp, only: Option<&[String]>) -> Option<Bytes> {
         let Message {
             schema,
             mut payload,
         } = Message::parse(value)?;
+        if let Some(only) = only {
+            payload.keep_columns(only, schema.as_deref())?;
+        }
         match Format::of(&payload) {
             Format::Kingbus => {
                 let row = payload.0.remove("after")?;
@@ -262,11 +285,58 @@ impl<'a> Object<'a> {
         }
     }
 
+    fn keep_columns(&mut self, only: &[String], schema: Option<&RawValue>) -> Option<()> {
+        let field = Format::of(self).row_field();
+        let mut row = self.object(field)?;
+        row.0.retain(|name, _| only.contains(name));
+        let schema: Value = schema
+            .map_or(Ok(Value::Null), |json| serde_json::from_str(json.get()))
+            .ok()?;
+        let mut images = schema["fields"].as_array().into_iter().flatten();
+        let columns = images
+            .find(|image| image["field"] == field)
+            .and_then(|image| image["fields"].as_array());
+        for column in columns.into_iter().flatten() {
+            let name = column["field"].as_str()?;
+            if !row.0.contains_key(name) {
+                row.0.insert(name.to_owned(), raw(&blank(column)));
+            }
+        }
+        let row = raw(&row);
+        self.0.insert(field.to_owned(), row);
+        // The images of an update go too.
+        self.replace("before", ());
+        if let Some(mut key) = self.object("key") {
+            key.0.retain(|name, _| only.contains(name));
+            let key = raw(&key);
+            self.0.insert("key".to_owned(), key);
+        }
+        Some(())
+    }
+
     fn stamp(&mut self, at: Stamp) {
         self.replace("scn", at.scn.0);
         for (name, time) in at.debezium_times() {
             self.replace(name, time);
         }
+    }
+}
+
+/// Returns a value for a field of a Kafka Connect schema that says nothing about the row.
+fn blank(field: &Value) -> Value {
+    match field["type"].as_str() {
+        _ if field["optional"] == true => Value::Null,
+        Some("string") => "".into(),
+        Some("bytes") => "AA==".into(),
+        Some("boolean") => false.into(),
+        Some("array") => Value::Array(Vec::new()),
+        Some("struct") => {
+            let fields = field["fields"].as_array().into_iter().flatten();
+            fields
+                .map(|one| (one["field"].as_str().unwrap_or_default(), blank(one)))
+                .collect()
+        }
+        _ => 0.into(),
     }
 }
 

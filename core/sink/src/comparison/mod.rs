@@ -6,9 +6,12 @@
 //! 3. sweep    the topic again, for the records of keys that step 2 has not seen
 //! ```
 //!
+//! Changes pass the filter during all three steps. A key that has passed it is never a leftover.
+//!
 //! It sees records as Kafka stores them, so it comes after the Avro encoder.
 
 mod index;
+mod leftovers;
 mod message;
 mod partitioner;
 mod spellings;
@@ -21,10 +24,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use kingbus_api::sink_tables::{DifferenceKind, KeyDifference, TopicDifferences};
 use kingbus_schema::Name;
-use kingbus_schema::filter::TableRules;
 
 pub use self::index::Scratch;
-use self::index::{Digest, Entry, Index};
+use self::index::{Digest, Entry, Index, SENT};
+pub use self::leftovers::{HiddenColumns, Leftover};
 pub use self::message::{Codec, JsonCodec, Stamp};
 use self::message::{Meaning, column_names, key_format, key_text};
 use self::partitioner::partition_of;
@@ -36,8 +39,10 @@ use crate::worker::Input;
 use crate::{Partition, Record, RecordKind};
 
 const EXAMPLES_MAX: usize = 10;
-/// Stands for a key that may have a hidden value.
-const WITHHELD_KEY: &str = "(key withheld)";
+const EXPIRED: &str = "its topic's oldest records have been deleted. A topic keeps every key only with \
+    cleanup.policy=compact";
+/// The index has the keys that pass the filter during the load under this partition.
+const DURING_LOAD: i32 = -2;
 
 #[derive(Clone, Debug)]
 pub struct Request {
@@ -70,20 +75,21 @@ pub struct TopicRecord {
     pub has_id: bool,
 }
 
-/// The encoded delete of a row that only the topic has.
-#[derive(Clone, Debug)]
-pub struct Leftover {
-    pub key: Bytes,
-    pub value: Bytes,
-    /// Whether a consumer that ignores case or accents may delete another key's row with it.
-    pub has_other_spellings: bool,
-}
-
 /// The result of a part of the sweep.
 #[derive(Clone, Debug)]
 pub enum Swept {
     Leftovers(Vec<Leftover>),
     Done(TopicDifferences),
+}
+
+/// Why a topic was not loaded or swept.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum ReadError {
+    /// The brokers do not respond.
+    #[error("{0}")]
+    Outage(String),
+    #[error("{0}")]
+    Impossible(String),
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -96,18 +102,29 @@ pub enum Error {
     NoKey,
     #[error("its topic has lost records during the comparison")]
     Changed,
+    #[error("{EXPIRED}")]
+    Expired,
 }
 
 pub struct Comparison {
     request: Request,
     sink: Bytes,
+    /// 0 until the load has started.
     partitions: u32,
     salt: u64,
     index: Index,
+    is_loaded: bool,
+    has_filtered_during_load: bool,
+    /// Whether retention has deleted records, which consumers may have applied.
+    has_expired: bool,
     /// The entries that are leftovers so far, or that the sweep has yet to find.
     leftovers: u64,
     /// The offset of each partition's last end marker, at which a consumer may have deleted earlier rows.
     end_markers: BTreeMap<i32, i64>,
+    /// The offset of the last delete with each format of key.
+    deletes: BTreeMap<Option<u64>, i64>,
+    /// That of the last delete whose format is not that of the table's rows, once one has been read.
+    old_key_delete: Option<Option<i64>>,
     /// That of the latest key that the sink has sent.
     key_format: Option<u64>,
     /// Those of the latest snapshot row.
@@ -126,25 +143,35 @@ pub struct Filtered {
 
 impl Comparison {
     /// `salt` is random.
-    pub fn new(
-        request: Request,
-        partitions: u32,
-        salt: u64,
-        scratch: Box<dyn Scratch>,
-    ) -> Result<Comparison, Error> {
-        Ok(Comparison {
+    pub fn new(request: Request, salt: u64, scratch: Box<dyn Scratch>) -> Comparison {
+        Comparison {
             sink: sink_header(request.sink_id, None),
             request,
-            partitions,
+            partitions: 0,
             salt,
-            index: Index::new(scratch)?,
+            index: Index::new(scratch),
+            is_loaded: false,
+            has_filtered_during_load: false,
+            has_expired: false,
             leftovers: 0,
             end_markers: BTreeMap::new(),
+            deletes: BTreeMap::new(),
+            old_key_delete: None,
             key_format: None,
             columns: Vec::new(),
             differences: TopicDifferences::default(),
             unexplained: 0,
-        })
+        }
+    }
+
+    pub fn start_load(&mut self, partitions: u32) {
+        self.partitions = partitions;
+    }
+
+    /// `has_expired` says that a partition no longer has its first records.
+    pub fn end_load(&mut self, has_expired: bool) {
+        self.is_loaded = true;
+        self.has_expired = has_expired;
     }
 
     /// Takes the topic's next records. Those of a partition must be in order.
@@ -161,19 +188,27 @@ impl Comparison {
             } else if record.key.is_empty() && may_be_row && !is_foreign {
                 return Err(Error::NoKey);
             }
-            let entry = Entry {
+            let mut entry = Entry {
                 offset: record.offset,
                 row: self.row_hash(meaning, record.sink.as_deref()),
                 writer,
                 is_leftover,
             };
-            self.replace(record.partition, &record.key, |_| entry)?;
+            if self.was_filtered_during_load(record)? {
+                entry = sent(None);
+            }
+            let earlier = self.replace(record.partition, &record.key, |_| entry)?;
+            if meaning == Meaning::NoRow && earlier.is_some() && self.partitions == 1 {
+                self.deletes
+                    .insert(key_format(&record.key, codec), record.offset);
+            }
             self.note_spelling(&record.key, meaning == Meaning::NoRow, codec)?;
         }
         Ok(())
     }
 
-    /// Takes the next records of the sink, and removes the snapshot rows that the topic has. A batch may be
+    /// Takes the next records of the sink, and removes the snapshot rows that the topic has, and the deletes
+    /// of keys that have been written since the sweep found them. A batch may be
     /// repeated. After an error, the records are unchanged, and the comparison is unusable.
     pub fn filter(
         &mut self,
@@ -187,7 +222,9 @@ impl Comparison {
             }
         }
         let ours = |record: &&Record| {
-            self.is_for_topic(record) && record.route.table == self.request.table
+            self.is_for_topic(record)
+                && record.route.table == self.request.table
+                && record.kind != RecordKind::Leftover
         };
         let last = records.iter().rfind(ours);
         let last_read = records
@@ -200,9 +237,7 @@ impl Comparison {
         if let Some(last) = last_read {
             self.columns = column_names(&last.value, codec).unwrap_or_default();
         }
-        let removed = records.len() - kept.len();
-        *records = kept.iter().map(|index| records[*index].clone()).collect();
-        Ok(Filtered { kept, removed })
+        Ok(Filtered::keep(records, kept))
     }
 
     /// Whether the sweep needs more of the topic. The table must have been read to its end.
@@ -210,61 +245,11 @@ impl Comparison {
         self.leftovers > 0
     }
 
-    /// Takes the topic's next records a second time, and returns the deletes that are safe to send.
-    /// `rules` are the table's at the end of its read.
-    pub fn sweep(
-        &mut self,
-        records: &[TopicRecord],
-        codec: &dyn Codec,
-        at: Stamp,
-        rules: Option<TableRules>,
-    ) -> Result<Vec<Leftover>, Error> {
-        let mut deletes = Vec::new();
-        for record in records {
-            let slot = self
-                .index
-                .find(Digest::of(self.salt, record.partition, &record.key))?;
-            let Some(entry) = slot
-                .entry
-                .filter(|entry| entry.is_leftover && entry.offset == record.offset)
-            else {
-                continue;
-            };
-            self.leftovers -= 1;
-            if is_foreign(
-                record,
-                entry.writer,
-                Meaning::of(&record.value, &self.request.table, codec),
-            ) {
-                self.unexplained += 1;
-                continue;
-            }
-            let delete = if rules.is_some_and(|rules| self.may_reveal(record, rules, codec)) {
-                self.note(DifferenceKind::Leftover, || WITHHELD_KEY.to_owned());
-                Err("they may have values that the sink now excludes or masks")
-            } else {
-                self.note(DifferenceKind::Leftover, || key_text(&record.key, codec));
-                self.delete(record, entry.writer, codec, at)
-            };
-            match delete {
-                Ok(value) => deletes.push(Leftover {
-                    key: record.key.clone(),
-                    value,
-                    has_other_spellings: self.note_spelling(&record.key, true, codec)?.are_several,
-                }),
-                Err(reason) => {
-                    self.differences.undeletable += 1;
-                    self.differences
-                        .undeletable_reason
-                        .get_or_insert_with(|| reason.to_owned());
-                }
-            }
-        }
-        Ok(deletes)
-    }
-
     /// Returns why a topic without differences may still not equal the table, once it has been swept.
     pub fn doubt(&self) -> Option<String> {
+        if self.has_expired {
+            return Some(EXPIRED.to_owned());
+        }
         (self.unexplained > 0).then(|| {
             format!(
                 "its topic has {} more key(s) from another producer, or from a sink that was removed. A \
@@ -275,10 +260,13 @@ impl Comparison {
         })
     }
 
-    /// Fails if the sweep has reached the end of the topic too early.
+    /// Fails if the sweep has reached the end of the topic too early, or a repair may have missed leftovers.
     pub fn finish(&self) -> Result<TopicDifferences, Error> {
         if self.has_leftovers() {
             return Err(Error::Changed);
+        }
+        if self.has_expired && self.request.purpose != Purpose::Verification {
+            return Err(Error::Expired);
         }
         Ok(self.differences.clone())
     }
@@ -286,8 +274,34 @@ impl Comparison {
     fn is_for_topic(&self, record: &Record) -> bool {
         record.route.topic == self.request.topic
             && record.route.partition == Partition::ByKey
-            && record.kind != RecordKind::Leftover
             && !record.route.is_dead_letter
+    }
+
+    fn was_filtered_during_load(&mut self, record: &TopicRecord) -> io::Result<bool> {
+        if !self.has_filtered_during_load
+            || record.partition != partition_of(&record.key, self.partitions)
+        {
+            return Ok(false);
+        }
+        let slot = self
+            .index
+            .find(Digest::of(self.salt, DURING_LOAD, &record.key))?;
+        Ok(slot.entry.is_some())
+    }
+
+    /// Returns the offset up to which a consumer may have deleted this row, although the topic has it.
+    fn may_be_deleted_until(
+        &mut self,
+        record: &Record,
+        partition: i32,
+        codec: &dyn Codec,
+    ) -> Option<i64> {
+        let old_key_delete = *self.old_key_delete.get_or_insert_with(|| {
+            let format = key_format(&record.key, codec);
+            let others = self.deletes.iter().filter(|(other, _)| **other != format);
+            others.map(|(_, offset)| *offset).max()
+        });
+        old_key_delete.max(self.end_markers.get(&partition).copied())
     }
 
     /// Returns whether the record need not be sent.
@@ -295,11 +309,30 @@ impl Comparison {
         if record.key.is_empty() && record.route.table == self.request.table {
             return Err(Error::NoKey);
         }
+        let partition = partition_of(&record.key, self.partitions);
+        if record.kind == RecordKind::Leftover {
+            let slot = self
+                .index
+                .find(Digest::of(self.salt, partition, &record.key))?;
+            return Ok(slot.entry.is_none_or(|entry| entry.offset == SENT));
+        }
+        if !self.is_loaded {
+            let slot = self
+                .index
+                .find(Digest::of(self.salt, DURING_LOAD, &record.key))?;
+            self.index.put(&slot, sent(None))?;
+            self.has_filtered_during_load = true;
+            if self.partitions == 0 {
+                return Ok(false);
+            }
+        }
         let meaning = Meaning::of(&record.value, &self.request.table, codec);
         let row = self.row_hash(meaning, header_of(record));
-        let partition = partition_of(&record.key, self.partitions);
-        let is_read = record.kind == RecordKind::Read;
-        let marker = self.end_markers.get(&partition).copied();
+        // Rows of an earlier read may still be in the queue.
+        let is_read = record.kind == RecordKind::Read && self.is_loaded;
+        let marker = is_read
+            .then(|| self.may_be_deleted_until(record, partition, codec))
+            .flatten();
         let spellings = self.note_spelling(&record.key, row.is_none(), codec)?;
         let purpose = self.request.purpose;
         let is_redundant = |stored: &Entry| match purpose {
@@ -315,19 +348,15 @@ impl Comparison {
                     is_leftover: false,
                     ..stored
                 },
-                None => Entry {
-                    offset: i64::MAX,
-                    // If this attempt fails, the next one must not take the row for delivered.
-                    row: row.filter(|_| !is_read),
-                    writer: Writer::ThisSink,
-                    is_leftover: false,
-                },
+                // If this attempt fails, the next one must not take the row for delivered.
+                None => sent(row.filter(|_| !is_read)),
             }
         })?;
         if is_read {
             self.differences.rows += 1;
             let key = || key_text(&record.key, codec);
             match stored.and_then(|stored| stored.row) {
+                None if self.has_expired && purpose == Purpose::Verification => {}
                 None => self.note(DifferenceKind::Missing, key),
                 stored if stored != row => self.note(DifferenceKind::Different, key),
                 Some(_) => {}
@@ -371,39 +400,6 @@ impl Comparison {
         spellings::note(&mut self.index, self.salt, key, is_delete, codec)
     }
 
-    /// Whether a record may have a value that is now hidden. Its delete would publish that value again.
-    fn may_reveal(&self, record: &TopicRecord, rules: TableRules, codec: &dyn Codec) -> bool {
-        if rules_fingerprint(record.sink.as_deref()) != Some(rules.fingerprint) {
-            return true;
-        }
-        rules.may_hide_renamed
-            && column_names(&record.value, codec)
-                .is_none_or(|names| names.iter().any(|name| !self.columns.contains(name)))
-    }
-
-    /// A consumer may identify a row by its columns, so the delete of a key in an old partition or format
-    /// could remove the row that has just been sent under its new one.
-    fn delete(
-        &self,
-        record: &TopicRecord,
-        writer: Writer,
-        codec: &dyn Codec,
-        at: Stamp,
-    ) -> Result<Bytes, &'static str> {
-        if writer != Writer::ThisSink {
-            return Err("nothing proves that this sink wrote them");
-        }
-        if record.partition != partition_of(&record.key, self.partitions) {
-            return Err("they were written before partitions were added");
-        }
-        if self.key_format.is_some() && key_format(&record.key, codec) != self.key_format {
-            return Err("the columns or the schema of the key have changed");
-        }
-        codec
-            .delete(&record.value, at)
-            .ok_or("they cannot be decoded")
-    }
-
     fn note(&mut self, kind: DifferenceKind, key: impl FnOnce() -> String) {
         let differences = &mut self.differences;
         *match kind {
@@ -420,6 +416,19 @@ impl Comparison {
 }
 
 impl Filtered {
+    /// Filters a batch whose comparison is unusable. That no longer knows which deletes are outdated.
+    pub fn without_leftovers(records: &mut Vec<Record>) -> Filtered {
+        let kept = (0..records.len()).filter(|index| records[*index].kind != RecordKind::Leftover);
+        let kept = kept.collect();
+        Filtered::keep(records, kept)
+    }
+
+    fn keep(records: &mut Vec<Record>, kept: Vec<usize>) -> Filtered {
+        let removed = records.len() - kept.len();
+        *records = kept.iter().map(|index| records[*index].clone()).collect();
+        Filtered { kept, removed }
+    }
+
     /// Translates the result of the remaining records. The removed ones count as acknowledged.
     pub fn result(&self, sent: Input) -> Input {
         let original = |index: usize| self.kept.get(index).copied().unwrap_or(0);
@@ -431,6 +440,15 @@ impl Filtered {
             }
             _ => unreachable!("a batch was sent"),
         }
+    }
+}
+
+fn sent(row: Option<u64>) -> Entry {
+    Entry {
+        offset: SENT,
+        row,
+        writer: Writer::ThisSink,
+        is_leftover: false,
     }
 }
 

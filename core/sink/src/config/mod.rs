@@ -104,6 +104,7 @@ impl Config {
                 progress: position.progress.clone(),
                 rows_per_s_max: self.settings.snapshot_rate.filter(|rate| *rate > 0),
                 retries_failures: true,
+                pauses: self.policy.compares(),
                 ..SnapshotOptions::default()
             }),
             ..self.stream.clone()

@@ -43,7 +43,7 @@ impl Reads {
         if let Some(table) = self
             .read_back
             .table()
-            .filter(|_| self.read_back.holds_stream())
+            .filter(|_| self.read_back.holds_snapshot())
         {
             return Some(format!(
                 "The sink is reading the topic of {}.{}",
@@ -183,7 +183,7 @@ impl Reads {
         };
         let tables = TableSet::Table(Name::clone(&table));
         let text = format!(
-            "cannot compare {tables} with its topic, so the repair deletes no rows: {reason}"
+            "cannot compare {tables} with all of its topic, so old rows may remain: {reason}"
         );
         self.report(tables, text);
     }

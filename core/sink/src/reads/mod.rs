@@ -107,29 +107,37 @@ impl Reads {
         if self.generations_used + milestones.len() as u64 >= SEQUENCE_STEP {
             return Err(End::Superseded);
         }
-        self.milestones = milestones.into();
+        self.milestones.extend(milestones);
         Ok(())
     }
 
-    /// Sends the markers of those milestones, and returns what to store after them. Returns `None` if it has
-    /// to wait for a comparison.
+    /// Whether the snapshot has to wait for a comparison.
+    pub(crate) fn is_waiting(&self) -> bool {
+        self.read_back.holds_snapshot()
+    }
+
+    /// Whether all milestones have had their effect, so that the progress may be stored.
+    pub(crate) fn is_settled(&self) -> bool {
+        self.milestones.is_empty() && !self.read_back.is_sweeping()
+    }
+
+    /// Takes those milestones up to one that has to wait. Sends their markers, and returns what to store
+    /// after them.
     pub(crate) fn take(
         &mut self,
         scn: Scn,
         stored: &Assignment,
         queue: &mut Queue,
-    ) -> Option<Vec<DeliveryChange>> {
+    ) -> Vec<DeliveryChange> {
         // An operator's snapshot can take the place of an equal job.
         if !stored.requests.is_empty() {
             self.repairs.clear();
         }
-        while !self.read_back.holds_stream()
+        while !self.read_back.holds_snapshot()
             && let Some(milestone) = self.milestones.pop_front()
         {
             self.take_one(milestone, scn, &stored.delivery);
-        }
-        if self.read_back.holds_stream() {
-            return None;
+            self.read_back.await_records(queue);
         }
         for marker in self.markers.drain(..) {
             // A group's marker would go to the DDL topic.
@@ -137,7 +145,7 @@ impl Reads {
                 queue.push(marker.record(scn, &self.config));
             }
         }
-        Some(std::mem::take(&mut self.changes))
+        std::mem::take(&mut self.changes)
     }
 
     pub(crate) fn note_keyless_row(&mut self, table: &Arc<Name>) {
@@ -178,7 +186,7 @@ impl Reads {
                 }
                 self.is_group_swept = false;
                 // A table has no end if it was dropped meanwhile.
-                if !self.read_back.holds_stream() {
+                if !self.read_back.holds_snapshot() {
                     self.read_back.stop();
                 }
             }

@@ -84,64 +84,62 @@ impl Epoch {
         now_ms: u64,
         activity: &mut Activity,
     ) {
+        if let Err(end) = self.take(input, facts, now_ms, activity) {
+            self.stop(end);
+        }
+    }
+
+    fn take(
+        &mut self,
+        input: Input,
+        facts: &Facts,
+        now_ms: u64,
+        activity: &mut Activity,
+    ) -> Result<(), End> {
+        let (stored, lease) = (&*self.claimed, &mut self.lease);
         match (input, &mut self.phase) {
             (Input::Proposed(result), _) => self.renewed(result, activity),
-            (Input::Opened(Ok(config)), Phase::Opening) => {
-                let pipeline =
-                    Pipeline::new(config, &self.claimed, self.is_new, &mut self.lease, now_ms);
+            (Input::Opened(config), Phase::Opening) => {
+                let pipeline = Pipeline::new(config?, stored, self.is_new, lease, now_ms);
                 self.phase = Phase::Open(Box::new(pipeline));
             }
-            (Input::Opened(Err(refusal)), Phase::Opening) => self.stop(refusal.into()),
             (Input::Events(events), Phase::Open(pipeline)) => {
-                pipeline.take(events, &self.claimed, activity)
+                pipeline.take(events, stored, activity)
             }
             (Input::Fenced(result), Phase::Open(pipeline)) => {
-                if let Err(end) =
-                    pipeline.fenced(result, &self.claimed, &mut self.lease, now_ms, activity)
-                {
-                    self.stop(end);
-                }
+                pipeline.fenced(result, stored, lease, now_ms, activity)?
             }
             (Input::KafkaSinks(count), Phase::Open(pipeline)) => pipeline.share_memory(count),
             (Input::Stalled(text), Phase::Open(_)) => activity.fail(&text),
             (Input::Sent(outcome), Phase::Open(pipeline)) => {
-                self.lease.sent(now_ms);
-                if let Err(end) = pipeline.sent(
-                    outcome,
-                    &self.claimed.delivery,
-                    &mut self.lease,
-                    now_ms,
-                    activity,
-                ) {
-                    self.stop(end);
-                }
+                lease.sent(now_ms);
+                pipeline.sent(outcome, &stored.delivery, lease, now_ms, activity)?;
             }
             (Input::Disconnected(failure), Phase::Open(pipeline)) => {
                 pipeline.disconnected();
-                self.step(Input::Sent(Err(failure)), facts, now_ms, activity);
+                self.take(Input::Sent(Err(failure)), facts, now_ms, activity)?;
             }
             (Input::SentWithout(rows), Phase::Open(_)) => {
-                self.step(Input::Sent(Ok(())), facts, now_ms, activity);
+                self.take(Input::Sent(Ok(())), facts, now_ms, activity)?;
                 activity.report.records -= rows as u64;
             }
+            // A batch may still be in flight, but no read may end.
+            (Input::TopicLoaded(_) | Input::Swept(_), Phase::Open(_)) if self.end.is_some() => {}
             (Input::TopicLoaded(result), Phase::Open(pipeline)) => {
-                pipeline.topic_loaded(result, &self.claimed, activity)
+                pipeline.topic_loaded(result, stored, facts, lease, activity)?
             }
             (Input::Swept(result), Phase::Open(pipeline)) => {
-                pipeline.swept(result, &self.claimed, activity)
+                pipeline.swept(result, stored, activity)?
             }
             (Input::Topic(state), Phase::Open(pipeline)) => {
-                if let Err(end) =
-                    pipeline.observe_topic(&state, &self.claimed, facts, &mut self.lease)
-                {
-                    self.stop(end);
-                }
+                pipeline.observe_topic(&state, stored, facts, lease)?;
             }
             (Input::Closed, Phase::Closing) => self.phase = Phase::Closed,
             (_, Phase::Opening | Phase::Open(_) | Phase::Closing | Phase::Closed) => {
                 unreachable!("the input was not asked for")
             }
         }
+        Ok(())
     }
 
     /// Does whatever has become possible or necessary.

@@ -13,10 +13,9 @@ use kingbus_cdc::event::Event;
 use kingbus_log::state::catalog::Catalog;
 use kingbus_log::state::cdc::{CdcChange, Checkpoint, Sink, SinkChange, SinkUpdate};
 use kingbus_log::state::delivery::{Delivery, DeliveryChange};
-use kingbus_schema::filter::TableRules;
 use kingbus_schema::{Selection, SourceTraits};
 
-use crate::comparison::{Request, Swept};
+use crate::comparison::{HiddenColumns, ReadError, Request, Swept};
 use crate::lease::Acknowledged;
 use crate::tables::selection_of;
 use crate::{Batch, Config, Failure, Outcome, TopicState};
@@ -45,9 +44,9 @@ pub enum Input {
     /// Instead of `Sent`, if a transaction has failed and its producer is gone. Unless a record was
     /// rejected, the transaction may have committed.
     Disconnected((usize, Failure)),
-    /// An error says why the table cannot be compared with its topic.
-    TopicLoaded(Result<(), String>),
-    Swept(Result<Swept, String>),
+    /// With the topic as it was loaded, without its offsets.
+    TopicLoaded(Result<TopicState, ReadError>),
+    Swept(Result<Swept, ReadError>),
     /// Before a producer first uses a topic, after each batch, and now and then. Only while the sink is open.
     Topic(TopicState),
     Closed,
@@ -77,6 +76,7 @@ pub enum FenceError {
 }
 
 /// The first seven are answered by the input of the same name, and one of each is outstanding at most.
+/// `LoadTopic` and `Sweep` run beside `Fence` and `Send`.
 #[derive(Debug)]
 pub enum Output {
     Propose(Box<Proposal>),
@@ -87,12 +87,13 @@ pub enum Output {
     Send(Batch),
     /// Start a comparison, with every record that the topic has committed so far.
     LoadTopic(Request),
-    /// Find its next leftovers, whose deletes have this SCN and must respect these rules.
-    Sweep(Scn, Option<TableRules>),
+    /// Find its next leftovers, whose deletes have this SCN and must not reveal these columns.
+    Sweep(Scn, Option<HiddenColumns>),
     /// Give up any of these calls, end the stream, and answer once nothing more can be sent.
     Close,
     /// Pass these jobs to the stream. They may be dropped.
     Reread(Vec<Job>),
+    ResumeSnapshot,
     /// For the server log.
     Warning(String),
 }

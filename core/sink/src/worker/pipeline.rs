@@ -1,6 +1,5 @@
 //! Moves events through the queue to the destination, and decides what follows a rejected record.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -12,7 +11,7 @@ use tracing::debug;
 use super::activity::{Activity, shortened};
 use super::producer::Producer;
 use super::{Assignment, End, Facts, FenceError, Output};
-use crate::comparison::Swept;
+use crate::comparison::{ReadError, Swept};
 use crate::intake::Intake;
 use crate::lease::{Acknowledged, Lease};
 use crate::queue::{Next, Queue};
@@ -27,12 +26,12 @@ const IDLE_RECOVERY_MS: u64 = 2_000;
 #[derive(Debug)]
 pub(super) struct Pipeline {
     config: Arc<Config>,
-    /// The events that wait for a comparison.
-    held: VecDeque<Event>,
     intake: Intake,
     queue: Queue,
     producer: Producer,
     topics: TopicWatch,
+    /// Whether the compared topic existed when its load began. Otherwise, the sink may have just created it.
+    was_topic_known: bool,
     opened_ms: u64,
     opened_at: Scn,
     has_advanced: bool,
@@ -60,7 +59,7 @@ impl Pipeline {
         }
         let reads = Reads::new(config.clone(), claimed, is_new);
         Pipeline {
-            held: VecDeque::new(),
+            was_topic_known: false,
             topics: TopicWatch::new(claimed),
             intake: Intake::new(config.clone(), claimed, reads),
             queue: Queue::new(&config),
@@ -102,7 +101,7 @@ impl Pipeline {
     }
 
     pub(super) fn wants_events(&self) -> bool {
-        self.end.is_none() && !self.queue.is_full() && !self.intake.is_waiting()
+        self.end.is_none() && !self.queue.is_full()
     }
 
     pub(super) fn has_records(&self, now_ms: u64) -> bool {
@@ -116,28 +115,52 @@ impl Pipeline {
         activity: &mut Activity,
     ) {
         assert!(self.wants_events());
-        self.held = events.into();
-        self.take_held(stored, activity);
+        for event in events {
+            self.awaits_schema = matches!(event, Event::AwaitingSchema(_));
+            if let Event::AwaitingSchema(error) = &event {
+                let cause = error.as_deref().unwrap_or("the read has not finished");
+                activity.fail(&format!(
+                    "it is waiting for table definitions from the source: {cause}"
+                ));
+            }
+            if let Err(end) = self.intake.take(event, stored, &mut self.queue) {
+                self.end = Some(end);
+                break;
+            }
+        }
+        self.report_intake(stored, activity);
     }
 
     pub(super) fn topic_loaded(
         &mut self,
-        result: Result<(), String>,
+        result: Result<TopicState, ReadError>,
         stored: &Assignment,
+        facts: &Facts,
+        lease: &mut Lease,
         activity: &mut Activity,
-    ) {
-        self.intake.reads().topic_loaded(result);
-        self.take_held(stored, activity);
+    ) -> Result<(), End> {
+        let result = without_outage(result)?;
+        if let Ok(state) = &result
+            && self.was_topic_known
+        {
+            self.observe_topic(state, stored, facts, lease)?;
+        }
+        self.intake.reads().topic_loaded(result.map(drop));
+        self.intake.resume(stored, &mut self.queue);
+        self.report_intake(stored, activity);
+        Ok(())
     }
 
     pub(super) fn swept(
         &mut self,
-        result: Result<Swept, String>,
+        result: Result<Swept, ReadError>,
         stored: &Assignment,
         activity: &mut Activity,
-    ) {
-        self.intake.swept(result, stored, &mut self.queue);
-        self.take_held(stored, activity);
+    ) -> Result<(), End> {
+        self.intake.swept(without_outage(result)?);
+        self.intake.resume(stored, &mut self.queue);
+        self.report_intake(stored, activity);
+        Ok(())
     }
 
     /// Fails if a comparison may have seen the topic as it was before. The next epoch starts another.
@@ -156,33 +179,20 @@ impl Pipeline {
             is_stale |= matches!(change, DeliveryChange::Stale { .. });
             lease.add(change);
         }
-        // The start of a finished comparison's read may still be in the queue, where it would pass the mark.
-        if is_stale && self.config.policy.compares() && self.intake.jobs() + self.queue.reads() > 0
-        {
+        if !is_stale || !self.config.policy.compares() {
+            return Ok(());
+        }
+        self.queue.abandon_reads();
+        if self.intake.reads().read_back.table().is_some() {
             return Err(End::Superseded);
         }
         Ok(())
     }
 
-    fn take_held(&mut self, stored: &Assignment, activity: &mut Activity) {
-        self.intake.resume(stored, &mut self.queue);
-        while !self.intake.is_waiting()
-            && let Some(event) = self.held.pop_front()
-        {
-            self.awaits_schema = matches!(event, Event::AwaitingSchema(_));
-            if let Event::AwaitingSchema(error) = &event {
-                let cause = error.as_deref().unwrap_or("the read has not finished");
-                activity.fail(&format!(
-                    "it is waiting for table definitions from the source: {cause}"
-                ));
-            }
-            if let Err(end) = self.intake.take(event, stored, &mut self.queue) {
-                self.end = Some(end);
-                self.held.clear();
-            }
+    fn report_intake(&mut self, stored: &Assignment, activity: &mut Activity) {
+        if self.intake.take_resumption() {
+            activity.outputs.push_back(Output::ResumeSnapshot);
         }
-        self.queue
-            .set_compared(self.intake.reads().read_back.is_loaded());
         for notice in self.intake.reads().take_notices() {
             activity.warn(&notice);
         }
@@ -240,16 +250,21 @@ impl Pipeline {
     }
 
     pub(super) fn send(&mut self, lease: &mut Lease, now_ms: u64, activity: &mut Activity) {
-        if lease.is_sending() || self.intake.reads().read_back.is_calling() {
+        if lease.is_sending() {
             return;
         }
         self.producer.fence_if_due(now_ms, activity);
         // Fencing has ended the transactions of earlier producers.
-        if self.queue.is_empty() && self.producer.is_ready() {
-            activity
-                .outputs
-                .extend(self.intake.reads().read_back.call(lease.position().scn));
+        let read_back = &mut self.intake.reads().read_back;
+        if self.producer.is_ready()
+            && let Some(call) = read_back.call(lease.position().scn, &self.queue)
+        {
+            if let Output::LoadTopic(request) = &call {
+                self.was_topic_known = self.topics.knows(&request.topic);
+            }
+            activity.outputs.push_back(call);
         }
+        self.queue.set_compared(read_back.filters());
         // With a full lease, a rejected record's mark could overtake the advances before it.
         if !self.has_records(now_ms) || lease.is_full() {
             return;
@@ -451,5 +466,17 @@ impl Pipeline {
             text: format!("{text}. Make the destination accept it{advice}"),
             obstacle,
         })
+    }
+}
+
+/// Fails if the brokers are unreachable. The next epoch compares the table again.
+fn without_outage<T>(result: Result<T, ReadError>) -> Result<Result<T, String>, End> {
+    match result {
+        Ok(value) => Ok(Ok(value)),
+        Err(ReadError::Impossible(reason)) => Ok(Err(reason)),
+        Err(ReadError::Outage(text)) => Err(End::Interrupted {
+            text,
+            obstacle: None,
+        }),
     }
 }

@@ -55,6 +55,13 @@ impl Feed {
         jobs.into_iter().for_each(|job| changes.reread(job));
     }
 
+    pub(super) fn resume_snapshot(&mut self) {
+        self.changes
+            .as_mut()
+            .expect("it has started")
+            .resume_snapshot();
+    }
+
     pub(super) fn close(self, env: &mut Env<'_>) {
         self.id.tell(
             env,

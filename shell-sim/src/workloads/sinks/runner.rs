@@ -28,6 +28,8 @@ pub(super) struct Runner {
     pub(super) epoch: Index,
     pub(super) producer: ProducerEpoch,
     pub(super) read_back: Option<ReadBack>,
+    /// How many it has had.
+    pub(super) comparisons: u64,
     /// Set if the batch in flight has passed through it.
     filtered: Option<Filtered>,
 }
@@ -60,6 +62,7 @@ impl Sinks {
             epoch: Index(0),
             producer: ProducerEpoch::default(),
             read_back: None,
+            comparisons: 0,
             filtered: None,
         });
         ask(
@@ -182,6 +185,10 @@ impl Sinks {
                     .as_mut()
                     .expect("it was opened")
                     .reread(jobs);
+            }
+            Output::ResumeSnapshot => {
+                let feed = self.runner(node).feed.as_mut();
+                feed.expect("it was opened").resume_snapshot();
             }
             Output::Warning(text) => env.note(Note::Text(text)),
         }

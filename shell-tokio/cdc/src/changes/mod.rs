@@ -29,7 +29,7 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::time::Instant;
 
 pub(crate) use self::outlet::EventStream;
-use self::outlet::Outlet;
+use self::outlet::{CONTROLS_MAX, Control, Outlet};
 use self::snapshot_reader::SnapshotReader;
 use self::snapshots::Snapshots;
 use self::stream::Stream;
@@ -90,10 +90,16 @@ impl Streams {
         options: StreamOptions,
     ) -> Result<EventStream, Refusal> {
         let (to, events) = mpsc::channel(1);
-        let (rereads, jobs) = mpsc::channel(1);
-        self.start(reader, executed, options, Outlet::Events(to), Some(jobs))
-            .await?;
-        Ok(EventStream { events, rereads })
+        let (controls, received) = mpsc::channel(CONTROLS_MAX);
+        self.start(
+            reader,
+            executed,
+            options,
+            Outlet::Events(to),
+            Some(received),
+        )
+        .await?;
+        Ok(EventStream { events, controls })
     }
 
     async fn start(
@@ -102,7 +108,7 @@ impl Streams {
         executed: GtidSet,
         mut options: StreamOptions,
         to: Outlet,
-        rereads: Option<mpsc::Receiver<Vec<Job>>>,
+        controls: Option<mpsc::Receiver<Control>>,
     ) -> Result<(), Refusal> {
         let node = &self.node;
         options.source = self
@@ -156,7 +162,7 @@ impl Streams {
             snapshots,
             share,
             to,
-            rereads,
+            controls,
             schema,
             out: Vec::new(),
             flushed: Instant::now(),

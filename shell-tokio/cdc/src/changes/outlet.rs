@@ -15,8 +15,16 @@ pub(super) enum Outlet {
 /// A sink's end of its stream. Dropping it ends the stream.
 pub(crate) struct EventStream {
     pub(super) events: mpsc::Receiver<Vec<Event>>,
-    pub(super) rereads: mpsc::Sender<Vec<Job>>,
+    pub(super) controls: mpsc::Sender<Control>,
 }
+
+/// What a sink asks of its stream. At most one of each is queued.
+pub(super) enum Control {
+    Reread(Vec<Job>),
+    ResumeSnapshot,
+}
+
+pub(super) const CONTROLS_MAX: usize = 2;
 
 impl Outlet {
     pub(super) async fn closed(&self) {
@@ -40,6 +48,13 @@ impl EventStream {
 
     /// The jobs are dropped if the stream has not taken the previous ones.
     pub(crate) fn reread(&self, jobs: Vec<Job>) {
-        let _ = self.rereads.try_send(jobs);
+        if self.controls.capacity() == CONTROLS_MAX {
+            let _ = self.controls.try_send(Control::Reread(jobs));
+        }
+    }
+
+    pub(crate) fn resume_snapshot(&self) {
+        // It fails only if the stream has ended.
+        let _ = self.controls.try_send(Control::ResumeSnapshot);
     }
 }

@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kingbus_api::refusal::Refusal;
-use kingbus_api::stream_position::Job;
 use kingbus_base::budget::Share;
 use kingbus_base::types::Slice;
 use kingbus_cdc::Changes;
@@ -25,7 +24,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::warn;
 
-use super::outlet::Outlet;
+use super::outlet::{Control, Outlet};
 use super::snapshots::Snapshots;
 use super::{Reader, Streams};
 use crate::schema::subscriber::SchemaSubscriber;
@@ -68,8 +67,8 @@ pub(super) struct Stream {
     pub(super) snapshots: Snapshots,
     pub(super) share: Share,
     pub(super) to: Outlet,
-    /// The jobs with which a sink repairs stale tables.
-    pub(super) rereads: Option<mpsc::Receiver<Vec<Job>>>,
+    /// Only a sink's stream has them.
+    pub(super) controls: Option<mpsc::Receiver<Control>>,
     pub(super) schema: SchemaSubscriber,
     /// Lines not yet sent.
     pub(super) out: Vec<u8>,
@@ -183,8 +182,11 @@ impl Stream {
             let update = tokio::select! {
                 biased;
                 update = self.snapshots.next() => update,
-                Some(jobs) = async { self.rereads.as_mut()?.recv().await } => {
-                    jobs.into_iter().for_each(|job| self.changes.reread(job));
+                Some(control) = async { self.controls.as_mut()?.recv().await } => {
+                    match control {
+                        Control::Reread(jobs) => jobs.into_iter().for_each(|job| self.changes.reread(job)),
+                        Control::ResumeSnapshot => self.changes.resume_snapshot(),
+                    }
                     continue;
                 }
                 piece = &mut next => return Ok(piece?),

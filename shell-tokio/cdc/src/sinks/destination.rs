@@ -11,6 +11,7 @@ use tokio::sync::watch;
 use super::error::SinkError;
 use super::kafka::Kafka;
 use super::kafka_destination::KafkaDestination;
+use super::read_back::ReadBack;
 use super::registry::AvroEncoder;
 use super::webhook::Webhook;
 
@@ -27,10 +28,10 @@ impl Destination {
         sequence: u64,
     ) -> Result<Destination, SinkError> {
         Ok(match config.topics {
-            Some(_) => Destination::Kafka(Box::new(KafkaDestination::new(
-                Kafka::new(config.clone(), sink_id).await?,
-                AvroEncoder::new(config).await?,
-            ))),
+            Some(_) => Destination::Kafka(Box::new(KafkaDestination {
+                client: Kafka::new(config.clone(), sink_id).await?,
+                avro: AvroEncoder::new(config).await?,
+            })),
             None => Destination::Webhook(Box::new(Webhook::new(config, sink_id, sequence).await?)),
         })
     }
@@ -73,9 +74,14 @@ impl Destination {
         }
     }
 
-    pub(super) async fn send(&mut self, batch: Batch, stalls: &watch::Sender<String>) -> Input {
+    pub(super) async fn send(
+        &mut self,
+        batch: Batch,
+        read_back: Option<&ReadBack>,
+        stalls: &watch::Sender<String>,
+    ) -> Input {
         match self {
-            Destination::Kafka(kafka) => kafka.send(batch, stalls).await,
+            Destination::Kafka(kafka) => kafka.send(batch, read_back, stalls).await,
             Destination::Webhook(webhook) => {
                 Input::Sent(webhook.send(&batch).await.map_err(|failure| (0, failure)))
             }

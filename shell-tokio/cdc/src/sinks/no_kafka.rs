@@ -5,10 +5,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use kingbus_api::doctor::Diagnosis;
 use kingbus_base::invalid::InvalidValue;
-use kingbus_sink::comparison::{Request, TopicRecord};
+use kingbus_sink::comparison::{ReadError, TopicRecord};
 use kingbus_sink::needs::Needs;
 use kingbus_sink::worker::{FenceError, Input};
-use kingbus_sink::{Batch, Config, TopicState};
+use kingbus_sink::{Batch, Config, TopicIdentity, TopicState};
 use tokio::sync::{mpsc, watch};
 
 use super::error::SinkError;
@@ -47,15 +47,11 @@ impl Kafka {
         match *self {}
     }
 
-    pub(super) async fn open_topic(&self, _: &Request) -> Result<u32, String> {
+    pub(super) async fn open_topic(&self, _: &str) -> Result<Option<TopicIdentity>, ReadError> {
         match *self {}
     }
 
-    pub(super) async fn read_topic(&self) -> Result<Vec<TopicRecord>, String> {
-        match *self {}
-    }
-
-    pub(super) async fn close_topic(&self) {
+    pub(super) async fn read_topic(&self, _: &str) -> Result<(Vec<TopicRecord>, bool), ReadError> {
         match *self {}
     }
 

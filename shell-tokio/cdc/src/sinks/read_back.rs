@@ -1,23 +1,25 @@
 //! Does the I/O of a [`Comparison`]: reads the topic, fetches its schemas, and keeps the index in a
-//! temporary file.
+//! temporary file. It has clients of its own, so that the sink keeps sending meanwhile.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use kingbus_avro::Decoder;
 use kingbus_binlog::scn::Scn;
 use kingbus_platform::os;
-use kingbus_schema::filter::TableRules;
-use kingbus_sink::Record;
 use kingbus_sink::comparison::{
-    self, Comparison, Filtered, Request, Scratch, Stamp, Swept, TopicRecord,
+    self, Comparison, Filtered, HiddenColumns, ReadError, Request, Scratch, Stamp, Swept,
+    TopicRecord,
 };
+use kingbus_sink::{Config, Record, TopicState};
+use tokio::sync::{Mutex, OnceCell};
 
+use super::error::SinkError;
 use super::kafka::Kafka;
 use super::registry::AvroEncoder;
 
@@ -26,74 +28,78 @@ const DIRECTORY: &str = "/var/tmp";
 const SCHEMAS_MAX: usize = 1_000;
 
 pub(super) struct ReadBack {
-    topic: String,
-    /// A blocking thread has it for one call at a time.
+    config: Arc<Config>,
+    request: Request,
+    clients: OnceCell<(Kafka, Option<AvroEncoder>)>,
+    /// A blocking thread has it for one page or batch at a time.
     state: Arc<Mutex<State>>,
-    /// Why it has become unusable while it filtered.
-    failure: Option<String>,
 }
 
 struct State {
     comparison: Comparison,
     decoder: Decoder,
+    /// Why it has become unusable while it filtered.
+    failure: Option<ReadError>,
 }
 
-/// It has no name, so it disappears with the process.
-struct TemporaryFile(File);
+/// It is created by the first write. It has no name, so it disappears with the process.
+#[derive(Default)]
+struct TemporaryFile(Option<File>);
 
 impl ReadBack {
-    /// The error says why there can be no comparison.
-    pub(super) async fn load(
-        kafka: &Kafka,
-        avro: Option<&AvroEncoder>,
-        request: Request,
-    ) -> Result<ReadBack, String> {
-        let topic = request.topic.clone();
-        let partitions = kafka
-            .open_topic(&request)
-            .await
-            .map_err(|error| of_topic(&topic, error))?;
-        let create = move || {
-            Comparison::new(
-                request,
-                partitions,
-                os::random(),
-                Box::new(TemporaryFile::new()?),
-            )
-        };
+    pub(super) fn new(config: Arc<Config>, request: Request) -> ReadBack {
         let state = State {
-            comparison: blocking(create).await?,
+            comparison: Comparison::new(
+                request.clone(),
+                os::random(),
+                Box::<TemporaryFile>::default(),
+            ),
             decoder: Decoder::default(),
-        };
-        let read_back = ReadBack {
-            topic,
-            state: Arc::new(Mutex::new(state)),
             failure: None,
         };
-        while let Some(page) = read_back.next_page(kafka, avro).await? {
-            read_back
-                .work(move |state| state.comparison.load(&page, &state.decoder))
-                .await?;
+        ReadBack {
+            config,
+            request,
+            clients: OnceCell::new(),
+            state: Arc::new(Mutex::new(state)),
         }
-        Ok(read_back)
     }
 
-    /// Takes encoded records. After a failure, they stay as they are, and the sweep reports it.
-    pub(super) async fn filter(
-        &mut self,
-        avro: Option<&AvroEncoder>,
-        records: &mut Vec<Record>,
-    ) -> Option<Filtered> {
-        if self.failure.is_some() {
-            return None;
+    pub(super) async fn load(&self) -> Result<TopicState, ReadError> {
+        let (kafka, _) = self.clients().await?;
+        let identity = kafka.open_topic(&self.request.topic).await?;
+        let partitions = identity.map_or(0, |topic| topic.partitions);
+        self.state.lock().await.comparison.start_load(partitions);
+        loop {
+            let (page, has_expired) = self.next_page().await?;
+            if page.is_empty() {
+                self.state.lock().await.comparison.end_load(has_expired);
+                break;
+            }
+            self.work(move |state| state.comparison.load(&page, &state.decoder))
+                .await?;
         }
+        Ok(TopicState {
+            name: self.request.topic.clone(),
+            table: self.request.table.clone(),
+            identity,
+            offsets: BTreeMap::new(),
+        })
+    }
+
+    /// Takes encoded records. After a failure, only the deletes of leftovers are removed, and the sweep
+    /// reports it.
+    pub(super) async fn filter(&self, records: &mut Vec<Record>) -> Option<Filtered> {
+        let is_own = |record: &&Record| record.route.topic == self.request.topic;
+        records.iter().find(is_own)?;
         let mut copy = records.clone();
         let filtered = async {
-            let own = records
-                .iter()
-                .filter(|record| record.route.topic == self.topic);
-            let ids = self.missing_ids(own.flat_map(|record| [&record.key, &record.value]));
-            self.fetch_schemas(avro, ids).await?;
+            let own = records.iter().filter(is_own);
+            self.fetch_schemas(
+                own.flat_map(|record| [&record.key, &record.value])
+                    .collect(),
+            )
+            .await?;
             self.work(move |state| Ok((state.comparison.filter(&mut copy, &state.decoder)?, copy)))
                 .await
         };
@@ -102,39 +108,44 @@ impl ReadBack {
                 *records = kept;
                 Some(filtered)
             }
-            Err(reason) => {
-                self.failure = Some(reason);
-                None
+            Err(error) => {
+                self.state.lock().await.failure = Some(error);
+                Some(Filtered::without_leftovers(records))
             }
         }
     }
 
-    pub(super) fn doubt(&self) -> Option<String> {
-        self.lock().comparison.doubt()
+    pub(super) async fn doubt(&self) -> Option<String> {
+        self.state.lock().await.comparison.doubt()
     }
 
-    pub(super) fn failure(&self) -> Option<&String> {
-        self.failure.as_ref()
+    /// Fails if it has become unusable.
+    pub(super) async fn check(&self) -> Result<(), ReadError> {
+        self.work(|_| Ok(())).await
     }
 
     pub(super) async fn sweep(
         &self,
-        kafka: &Kafka,
-        avro: Option<&AvroEncoder>,
         scn: Scn,
-        rules: Option<TableRules>,
-    ) -> Result<Swept, String> {
-        if let Some(reason) = &self.failure {
-            return Err(reason.clone());
-        }
-        while self.lock().comparison.has_leftovers()
-            && let Some(page) = self.next_page(kafka, avro).await?
+        hidden: Option<HiddenColumns>,
+    ) -> Result<Swept, ReadError> {
+        while self
+            .work(|state| Ok(state.comparison.has_leftovers()))
+            .await?
         {
-            let unix_us = os::unix_time_us();
+            let (page, _) = self.next_page().await?;
+            if page.is_empty() {
+                break;
+            }
+            let at = Stamp {
+                scn,
+                unix_us: os::unix_time_us(),
+            };
+            let hidden = hidden.clone();
             let sweep = move |state: &mut State| {
                 state
                     .comparison
-                    .sweep(&page, &state.decoder, Stamp { scn, unix_us }, rules)
+                    .sweep(&page, &state.decoder, at, hidden.as_ref())
             };
             let leftovers = self.work(sweep).await?;
             if !leftovers.is_empty() {
@@ -145,44 +156,48 @@ impl ReadBack {
             .await
     }
 
-    async fn next_page(
-        &self,
-        kafka: &Kafka,
-        avro: Option<&AvroEncoder>,
-    ) -> Result<Option<Vec<TopicRecord>>, String> {
-        let page = kafka
-            .read_topic()
-            .await
-            .map_err(|error| of_topic(&self.topic, error))?;
-        let ids = self.missing_ids(page.iter().flat_map(|record| [&record.key, &record.value]));
-        self.fetch_schemas(avro, ids).await?;
-        Ok((!page.is_empty()).then_some(page))
+    async fn clients(&self) -> Result<&(Kafka, Option<AvroEncoder>), ReadError> {
+        let create = async || {
+            let kafka = Kafka::new(self.config.clone(), self.request.sink_id).await?;
+            Ok((kafka, AvroEncoder::new(&self.config).await?))
+        };
+        let clients = self.clients.get_or_try_init(create).await;
+        clients.map_err(|error: SinkError| ReadError::Impossible(error.to_string()))
     }
 
-    fn missing_ids<'a>(&self, messages: impl Iterator<Item = &'a Bytes>) -> BTreeSet<u32> {
-        let state = self.lock();
-        messages
-            .filter_map(|message| state.decoder.missing_id(message))
-            .collect()
+    async fn next_page(&self) -> Result<(Vec<TopicRecord>, bool), ReadError> {
+        let (kafka, _) = self.clients().await?;
+        let (page, has_expired) = kafka.read_topic(&self.request.topic).await?;
+        self.fetch_schemas(
+            page.iter()
+                .flat_map(|record| [&record.key, &record.value])
+                .collect(),
+        )
+        .await?;
+        Ok((page, has_expired))
     }
 
-    async fn fetch_schemas(
-        &self,
-        avro: Option<&AvroEncoder>,
-        ids: BTreeSet<u32>,
-    ) -> Result<(), String> {
-        let Some(avro) = avro else {
+    async fn fetch_schemas(&self, messages: Vec<&Bytes>) -> Result<(), ReadError> {
+        let (_, Some(avro)) = self.clients().await? else {
             return Ok(());
         };
+        let state = self.state.lock().await;
+        let ids = BTreeSet::from_iter(
+            messages
+                .into_iter()
+                .filter_map(|one| state.decoder.missing_id(one)),
+        );
+        if state.decoder.schema_count() + ids.len() > SCHEMAS_MAX {
+            let text = format!(
+                "topic {} has more than {SCHEMAS_MAX} schemas",
+                self.request.topic
+            );
+            return Err(ReadError::Impossible(text));
+        }
+        drop(state);
         for id in ids {
-            if self.lock().decoder.schema_count() >= SCHEMAS_MAX {
-                return Err(of_topic(
-                    &self.topic,
-                    format!("it has more than {SCHEMAS_MAX} schemas"),
-                ));
-            }
-            let schema = avro.schema_of(id).await?;
-            self.lock().decoder.add(id, schema.as_deref());
+            let schema = avro.schema_of(id).await.map_err(ReadError::Impossible)?;
+            self.state.lock().await.decoder.add(id, schema.as_deref());
         }
         Ok(())
     }
@@ -190,45 +205,39 @@ impl ReadBack {
     async fn work<T: Send + 'static>(
         &self,
         work: impl FnOnce(&mut State) -> Result<T, comparison::Error> + Send + 'static,
-    ) -> Result<T, String> {
-        let state = self.state.clone();
-        blocking(move || work(&mut state.lock().expect("no call has panicked"))).await
-    }
-
-    fn lock(&self) -> std::sync::MutexGuard<'_, State> {
-        self.state.lock().expect("no call has panicked")
+    ) -> Result<T, ReadError> {
+        let mut state = self.state.clone().lock_owned().await;
+        if let Some(error) = &state.failure {
+            return Err(error.clone());
+        }
+        match os::blocking(move || work(&mut state)).await {
+            Some(result) => result.map_err(|error| ReadError::Impossible(error.to_string())),
+            None => Err(ReadError::Impossible(
+                "the comparison was interrupted".to_owned(),
+            )),
+        }
     }
 }
 
 impl TemporaryFile {
-    fn new() -> io::Result<TemporaryFile> {
-        let file = match std::env::var_os("TMPDIR").filter(|name| !name.is_empty()) {
-            Some(directory) => tempfile::tempfile_in(PathBuf::from(directory)),
-            None => tempfile::tempfile_in(DIRECTORY).or_else(|_| tempfile::tempfile()),
+    fn file(&mut self) -> io::Result<&File> {
+        let file = match self.0.take() {
+            Some(file) => file,
+            None => match std::env::var_os("TMPDIR").filter(|name| !name.is_empty()) {
+                Some(directory) => tempfile::tempfile_in(PathBuf::from(directory))?,
+                None => tempfile::tempfile_in(DIRECTORY).or_else(|_| tempfile::tempfile())?,
+            },
         };
-        file.map(TemporaryFile)
+        Ok(self.0.insert(file))
     }
 }
 
 impl Scratch for TemporaryFile {
     fn read_at(&mut self, offset: u64, bytes: &mut [u8]) -> io::Result<()> {
-        self.0.read_exact_at(bytes, offset)
+        self.file()?.read_exact_at(bytes, offset)
     }
 
     fn write_at(&mut self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        self.0.write_all_at(bytes, offset)
+        self.file()?.write_all_at(bytes, offset)
     }
-}
-
-async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, comparison::Error> + Send + 'static,
-) -> Result<T, String> {
-    let result = os::blocking(work)
-        .await
-        .ok_or("the comparison was interrupted")?;
-    result.map_err(|error| error.to_string())
-}
-
-fn of_topic(topic: &str, error: String) -> String {
-    format!("topic {topic}: {error}")
 }

@@ -12,12 +12,14 @@ use kingbus_base::types::NodeId;
 use kingbus_binlog::scn::Scn;
 use kingbus_cdc::StreamOptions;
 use kingbus_platform::tasks::{Restarts, catch_panic};
+use kingbus_sink::comparison::Swept;
 use kingbus_sink::worker::{Assignment, Facts, Input, Output, TICK_MS};
 use kingbus_sink::{Config, TopicState, Worker, known_topics};
 use tokio::sync::{Mutex, mpsc, watch};
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
+use super::read_back::ReadBack;
 use super::{Destination, config_of, kafka};
 use crate::changes::{EventStream, Reader, Streams};
 
@@ -40,7 +42,9 @@ struct Runner {
     link: Link,
     is_supervised: bool,
     worker: Worker,
+    config: Option<Arc<Config>>,
     events: Option<EventStream>,
+    read_back: Option<Arc<ReadBack>>,
     destination: Option<Arc<Mutex<Destination>>>,
     topic_states: Option<mpsc::Receiver<TopicState>>,
     /// What the worker has been told in this epoch.
@@ -49,7 +53,9 @@ struct Runner {
     opening: Operation<Result<Opened, Refusal>>,
     /// A call of the destination.
     calling: Operation<Input>,
-    /// Why that call is slow. It is closed while there is none.
+    /// A load or a sweep.
+    comparing: Operation<Input>,
+    /// Why the destination's call is slow. It is closed while there is none.
     stalls: watch::Receiver<String>,
 }
 
@@ -78,13 +84,16 @@ impl Runner {
             worker: Worker::new(&link.name, node),
             link,
             is_supervised: true,
+            config: None,
             events: None,
+            read_back: None,
             destination: None,
             topic_states: None,
             kafka_sinks: 0,
             proposing: None,
             opening: None,
             calling: None,
+            comparing: None,
             stalls: watch::Sender::default().subscribe(),
         }
     }
@@ -122,8 +131,15 @@ impl Runner {
             // It comes before the result of the call that has noticed it.
             Some(state) = async { self.topic_states.as_mut()?.recv().await } => Input::Topic(state),
             input = finish(&mut self.calling) => input,
+            input = finish(&mut self.comparing) => {
+                if !matches!(input, Input::TopicLoaded(Ok(_)) | Input::Swept(Ok(Swept::Leftovers(_)))) {
+                    self.read_back = None;
+                }
+                input
+            }
             opened = finish(&mut self.opening) => Input::Opened(opened.map(|(config, events, mut to)| {
                 self.events = Some(events);
+                self.config = Some(config.clone());
                 self.topic_states = to.kafka().and_then(|kafka| kafka.client.take_topic_states());
                 self.destination = Some(Arc::new(Mutex::new(to)));
                 config
@@ -162,33 +178,38 @@ impl Runner {
                 }));
             }
             Output::Send(batch) => {
-                let (destination, stalls) = self.start_call();
+                self.read_back.take_if(|_| !batch.is_compared);
+                let (read_back, (destination, stalls)) =
+                    (self.read_back.clone(), self.start_call());
                 self.calling = Some(Box::pin(async move {
-                    destination.lock().await.send(batch, &stalls).await
-                }));
-            }
-            Output::LoadTopic(request) => {
-                let (destination, _) = self.start_call();
-                self.calling = Some(Box::pin(async move {
-                    let mut destination = destination.lock().await;
                     destination
-                        .kafka()
-                        .expect("a Kafka sink")
-                        .load_topic(request)
+                        .lock()
+                        .await
+                        .send(batch, read_back.as_deref(), &stalls)
                         .await
                 }));
             }
-            Output::Sweep(scn, rules) => {
-                let (destination, _) = self.start_call();
-                self.calling = Some(Box::pin(async move {
-                    let mut destination = destination.lock().await;
-                    let kafka = destination.kafka().expect("a Kafka sink");
-                    kafka.sweep(scn, rules).await
+            Output::LoadTopic(request) => {
+                let config = self.config.clone().expect("it has been opened");
+                let read_back = self
+                    .read_back
+                    .insert(Arc::new(ReadBack::new(config, request)))
+                    .clone();
+                self.comparing = Some(Box::pin(async move {
+                    Input::TopicLoaded(read_back.load().await)
+                }));
+            }
+            Output::Sweep(scn, hidden) => {
+                let read_back = self.read_back.clone().expect("the topic was loaded");
+                self.comparing = Some(Box::pin(async move {
+                    Input::Swept(read_back.sweep(scn, hidden).await)
                 }));
             }
             Output::Close => {
                 self.topic_states = None;
                 self.events = None;
+                self.read_back = None;
+                self.comparing = None;
                 self.kafka_sinks = 0;
                 self.opening = None;
                 self.stalls.mark_unchanged();
@@ -200,13 +221,14 @@ impl Runner {
                     Input::Closed
                 }));
             }
-            Output::Reread(jobs) => self
-                .events
-                .as_ref()
-                .expect("it has been opened")
-                .reread(jobs),
+            Output::Reread(jobs) => self.events().reread(jobs),
+            Output::ResumeSnapshot => self.events().resume_snapshot(),
             Output::Warning(text) => warn!("{text}"),
         }
+    }
+
+    fn events(&self) -> &EventStream {
+        self.events.as_ref().expect("it has been opened")
     }
 
     fn start_call(&mut self) -> (Arc<Mutex<Destination>>, watch::Sender<String>) {

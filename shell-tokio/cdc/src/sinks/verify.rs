@@ -14,7 +14,6 @@ use kingbus_sink::worker::{Assignment, TICK_MS};
 use kingbus_sink::{Config, RecordKind};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::kafka::Kafka;
 use super::read_back::ReadBack;
 use super::registry::AvroEncoder;
 use crate::changes::{EventStream, Reader, Streams};
@@ -42,14 +41,12 @@ async fn compare(
         .map_err(|refusal| refusal.text)?;
     let request = verification::request(&config, &stored, table)?;
     let table = request.table.clone();
-    let kafka = Kafka::new(config.clone(), stored.sink_id())
-        .await
-        .map_err(|error| error.to_string())?;
     let avro = AvroEncoder::new(&config)
         .await
         .map_err(|error| error.to_string())?;
     let mut avro = avro.map(AvroEncoder::read_only);
-    let mut read_back = ReadBack::load(&kafka, avro.as_ref(), request).await?;
+    let read_back = ReadBack::new(config.clone(), request);
+    read_back.load().await.map_err(|error| error.to_string())?;
 
     let (mut events, newest) = open_stream(streams, &config, &stored)
         .await
@@ -73,20 +70,17 @@ async fn compare(
                 .await
                 .map_err(|(_, failure)| failure.into_text())?;
         }
-        read_back.filter(avro.as_ref(), &mut records).await;
-        if let Some(reason) = read_back.failure() {
-            return Err(reason.clone());
+        if read_back.filter(&mut records).await.is_some() {
+            read_back.check().await.map_err(|error| error.to_string())?;
         }
     }
     drop(events);
-    let rules = verification.column_rules();
     loop {
-        let swept = read_back
-            .sweep(&kafka, avro.as_ref(), newest, rules)
-            .await?;
+        let swept = read_back.sweep(newest, verification.column_rules()).await;
+        let swept = swept.map_err(|error| error.to_string())?;
         if let Swept::Done(differences) = swept {
             let doubt = verification.doubt().map(str::to_owned);
-            return Ok((differences, doubt.or_else(|| read_back.doubt())));
+            return Ok((differences, doubt.or(read_back.doubt().await)));
         }
     }
 }

@@ -1,11 +1,11 @@
 //! Tests that the deletes of a repair do not repeat a value that has been hidden since it was sent.
 
-use kingbus_harness::kafka::Broker;
 use kingbus_harness::kafka::registry::FakeRegistry;
+use kingbus_harness::kafka::{Broker, Isolation};
 use kingbus_harness::mysqld::Version;
 
 use super::{add_sink, count_records, operator, shop, wait_state};
-use crate::sinks::{remedy, run};
+use crate::sinks::run;
 
 #[test]
 fn delete_does_not_repeat_a_value_that_has_been_hidden_since() {
@@ -21,17 +21,9 @@ fn delete_does_not_repeat_a_value_that_has_been_hidden_since() {
     assert_eq!(count_records(&format!("{other}.d.orders")), [30, 10, 10]);
 
     let topic = format!("{hiding}.d.orders");
-    let shown = stage.node().wait_output(
-        &["sinks", "show", &hiding],
-        "now excludes or masks. Delete the topic",
-    );
-    assert_eq!(count_records(&topic), [50, 0, 0]);
-    Broker::shared().delete_topic(&topic);
-    wait_state(&stage, &hiding, "stale because its topic");
-    let (_, advice) = shown.split_once("Delete the topic").expect("it is there");
-    run(&stage, remedy(&advice.replace('\'', "")));
     wait_state(&stage, &hiding, "live");
-    assert_eq!(count_records(&topic), [20, 0, 0]);
+    assert_eq!(count_records(&topic), [50, 10, 10]);
+    assert_deletes_omit_the_state(&topic);
 
     let set = format!("sinks set {hiding} --mask-columns");
     run(&stage, &format!("{set} d.orders.state=x,d.users.name*"));
@@ -79,14 +71,27 @@ fn rename_hides_a_value(version: Version) {
         [50, 10, 10]
     );
     for sink in [&excluding, &masking] {
-        stage
-            .node()
-            .wait_output(&["sinks", "show", sink], "now excludes or masks");
-        assert_eq!(count_records(&format!("{sink}.d.orders")), [50, 0, 0]);
+        wait_state(&stage, sink, "live");
+        let topic = format!("{sink}.d.orders");
+        assert_eq!(count_records(&topic), [50, 10, 10]);
+        assert_deletes_omit_the_state(&topic);
         operator(&stage)
             .run(&format!("sinks verify {sink}"))
-            .expect(1, "leftover (key withheld)");
+            .expect(0, "d.orders");
     }
+}
+
+/// The state is in an Avro record as plain text too.
+fn assert_deletes_omit_the_state(topic: &str) {
+    let records = Broker::shared().raw_records(topic, Isolation::Committed);
+    let has_state = |kind: &str| {
+        let of_kind = records
+            .iter()
+            .filter(|one| one.header("kingbus.id").expect("an ID").contains(kind));
+        let mut values = of_kind.filter_map(|one| one.value.as_deref());
+        values.any(|value| String::from_utf8_lossy(value).contains("new"))
+    };
+    assert_eq!(["/read/", "/leftover/"].map(has_state), [true, false]);
 }
 
 #[test]

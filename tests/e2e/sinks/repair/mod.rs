@@ -242,6 +242,20 @@ fn consumer_that_ignores_case_keeps_a_row_whose_key_a_cascade_has_respelled() {
 }
 
 #[test]
+fn repair_deletes_the_rows_under_a_former_primary_key() {
+    let stage = shop("repair-new-key", Version::V8_0);
+    let sink = add_sink(&stage, "");
+    stage.run(&["ALTER TABLE d.orders DROP PRIMARY KEY, ADD PRIMARY KEY (id, state)"]);
+    wait_state(&stage, &sink, "stale");
+    run(&stage, &format!("sinks repair {sink}"));
+    wait_state(&stage, &sink, "live");
+    assert_eq!(count_records(&format!("{sink}.d.orders")), [90, 30, 30]);
+    operator(&stage)
+        .run(&format!("sinks verify {sink}"))
+        .expect(0, "d.orders");
+}
+
+#[test]
 fn repair_and_verify_are_exact_under_writes_and_in_a_shared_topic() {
     let stage = Stage::start("repair-churn", 1, Versions::all(Version::V8_0), &[]);
     create_tables(&stage.source, 300);
@@ -337,7 +351,7 @@ fn topic_that_cannot_be_compared_keeps_the_table_stale_and_says_why() {
 
     stage.run(&["DELETE FROM d.users WHERE id = 0"]);
     for (sink, code, reason) in [
-        (&expired, 3, "oldest records have been deleted"),
+        (&expired, 1, "oldest records have been deleted"),
         (&denied, 3, "Grant Read on it"),
         (&earlier, 1, "nothing proves that this sink wrote them"),
     ] {
@@ -355,7 +369,8 @@ fn topic_that_cannot_be_compared_keeps_the_table_stale_and_says_why() {
             "{shown}"
         );
         stage.node().wait_output(&["sinks", "show", sink], reason);
-        assert_eq!(count_records(&format!("{sink}.d.orders"))[1], 0);
+        let deletes = count_records(&format!("{sink}.d.orders"))[1];
+        assert_eq!(deletes > 0, sink == &expired);
     }
     run(&stage, &format!("sinks ack {earlier} --tables d.orders"));
     stage.node().wait_output_without(

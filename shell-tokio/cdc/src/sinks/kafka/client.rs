@@ -315,7 +315,8 @@ impl Producer {
         false
     }
 
-    /// Returns the index, the partition and the offset of each record that was acknowledged since the last call.
+    /// Returns the index, the partition and the offset of each record that was acknowledged since the last
+    /// call.
     pub(super) fn take_acknowledged(&self) -> Vec<(usize, i32, u64)> {
         std::mem::take(&mut lock(&self.0.context().acknowledged))
     }

@@ -4,6 +4,7 @@ use std::fmt;
 
 use kingbus_api::sink_settings::SinkSettings;
 use kingbus_base::text::printable;
+use kingbus_sink::comparison::ReadError;
 use kingbus_sink::kafka::ErrorClass;
 use kingbus_sink::{Config, Failure, TopicRole};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode as Code};
@@ -128,6 +129,15 @@ impl Error {
 
     pub(super) fn class(&self) -> ErrorClass {
         ErrorClass::of(self.code as i32)
+    }
+
+    pub(super) fn into_read_error(self, topic: &str) -> ReadError {
+        let text = format!("topic {topic}: {self}");
+        if self.class().is_unanswered() {
+            ReadError::Outage(text)
+        } else {
+            ReadError::Impossible(text)
+        }
     }
 
     pub(super) fn into_failure(self) -> Failure {

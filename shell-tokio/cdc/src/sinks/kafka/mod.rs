@@ -22,10 +22,10 @@ use bytes::Bytes;
 use kingbus_api::doctor::Diagnosis;
 use kingbus_base::invalid::InvalidValue;
 use kingbus_platform::config::user_input;
-use kingbus_sink::comparison::{Request, TopicRecord};
+use kingbus_sink::comparison::{ReadError, TopicRecord};
 use kingbus_sink::needs::Needs;
 use kingbus_sink::worker::{FenceError, Input};
-use kingbus_sink::{Batch, Config, TopicState};
+use kingbus_sink::{Batch, Config, TopicIdentity, TopicState};
 use tokio::sync::{mpsc::Receiver, oneshot, watch::Sender};
 use tokio::time::timeout;
 
@@ -93,21 +93,23 @@ impl Kafka {
         self.call(None, |session| session.watch(topics)).await;
     }
 
-    /// Starts to read a topic back, and returns the number of its partitions.
-    pub(super) async fn open_topic(&self, request: &Request) -> Result<u32, String> {
-        let request = request.clone();
-        let opened = self.call(None, |session| session.open_topic(request)).await;
-        opened.map_err(|error| error.to_string())
+    /// Starts to read a topic back. Returns `None` if it does not exist.
+    pub(super) async fn open_topic(&self, name: &str) -> Result<Option<TopicIdentity>, ReadError> {
+        let topic = name.to_owned();
+        let opened = self
+            .call(None, move |session| session.open_topic(&topic))
+            .await;
+        opened.map_err(|error| error.into_read_error(name))
     }
 
-    /// Returns its next records, or none at its end. The call after that starts again.
-    pub(super) async fn read_topic(&self) -> Result<Vec<TopicRecord>, String> {
+    /// Returns its next records, or none at its end, and whether its first records have been deleted. The
+    /// call after its end starts again.
+    pub(super) async fn read_topic(
+        &self,
+        name: &str,
+    ) -> Result<(Vec<TopicRecord>, bool), ReadError> {
         let page = self.call(None, Session::read_topic).await;
-        page.map_err(|error| error.to_string())
-    }
-
-    pub(super) async fn close_topic(&self) {
-        self.call(None, Session::close_topic).await;
+        page.map_err(|error| error.into_read_error(name))
     }
 
     /// Has the library validate the properties and certificates. It does not connect.

@@ -30,6 +30,8 @@ pub(super) struct TopicReader {
     name: String,
     /// `None` if the topic does not exist, which counts as empty.
     pub(super) identity: Option<TopicIdentity>,
+    /// Whether a partition no longer has its first records.
+    pub(super) has_expired: bool,
     /// The end offset of each partition that has records.
     ends: BTreeMap<i32, i64>,
     /// Those of them that the current pass has not reached. `None` between passes.
@@ -43,6 +45,7 @@ impl TopicReader {
             consumer: connector.consumer(Isolation::Committed)?,
             name: name.to_owned(),
             identity: None,
+            has_expired: false,
             ends: BTreeMap::new(),
             unread: None,
         };
@@ -54,7 +57,7 @@ impl TopicReader {
             .identity
             .map_or(0, |topic| topic.partitions.cast_signed())
         {
-            let end = reader.end_of(&uncommitted, partition)?;
+            let (_, end) = reader.retry(|| reader.watermarks(&uncommitted, partition))?;
             reader.retry(|| reader.await_transactions(partition, end))?;
             reader.ends.extend((end > 0).then_some((partition, end)));
         }
@@ -116,11 +119,12 @@ impl TopicReader {
         Ok(self.ends.clone())
     }
 
-    /// Fails if the library may have skipped records that were deleted meanwhile.
-    fn end_pass(&self) -> Result<(), Error> {
+    /// The library skips records that have been deleted.
+    fn end_pass(&mut self) -> Result<(), Error> {
         self.consumer.unassign()?;
         for partition in self.ends.keys() {
-            self.end_of(&self.consumer, *partition)?;
+            let (start, _) = self.retry(|| self.watermarks(&self.consumer, *partition))?;
+            self.has_expired |= start > 0;
         }
         if self.identity.is_some() && self.retry(|| self.describe())? != self.identity {
             return Err(Error::new(Code::Fail, "it has changed while it was read"));
@@ -137,16 +141,6 @@ impl TopicReader {
             Err(error) if error.code == Code::TopicAuthorizationFailed => Err(not_readable()),
             Err(error) => Err(error),
         }
-    }
-
-    /// Fails unless the partition still has its beginning.
-    fn end_of(&self, consumer: &BaseConsumer<Callbacks>, partition: i32) -> Result<i64, Error> {
-        let (start, end) = self.retry(|| self.watermarks(consumer, partition))?;
-        if start > 0 {
-            let error = Error::new(Code::Fail, "its oldest records have been deleted");
-            return Err(error.advise("A topic keeps every key only with cleanup.policy=compact"));
-        }
-        Ok(end)
     }
 
     fn await_transactions(&self, partition: i32, end: i64) -> Result<(), Error> {

@@ -5,10 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kingbus_sink::comparison::{Request, TopicRecord};
+use kingbus_sink::comparison::TopicRecord;
 use kingbus_sink::kafka::{ErrorClass, Step, round_len};
 use kingbus_sink::worker::FenceError;
-use kingbus_sink::{Batch, Failure, Guarantee, Outcome, Partition, Record, TopicState};
+use kingbus_sink::{
+    Batch, Failure, Guarantee, Outcome, Partition, Record, TopicIdentity, TopicState,
+};
 use tokio::sync::mpsc;
 
 use super::client::{Connector, FailedRecords, Producer};
@@ -29,7 +31,6 @@ pub(super) struct Session {
     connector: Arc<Connector>,
     producer: Option<Producer>,
     prepared_topics: HashSet<String>,
-    reports: mpsc::Sender<TopicState>,
     watch: Watch,
     reader: Option<TopicReader>,
 }
@@ -40,8 +41,7 @@ impl Session {
             connector,
             producer: None,
             prepared_topics: HashSet::new(),
-            watch: Watch::new(reports.clone()),
-            reports,
+            watch: Watch::new(reports),
             reader: None,
         }
     }
@@ -58,31 +58,18 @@ impl Session {
         self.check_next_topic();
     }
 
-    /// Returns the number of its partitions.
-    pub(super) fn open_topic(&mut self, request: Request) -> Result<u32, Error> {
-        self.reader = None;
+    /// Returns `None` if the topic does not exist.
+    pub(super) fn open_topic(&mut self, name: &str) -> Result<Option<TopicIdentity>, Error> {
         let reader = self
             .reader
-            .insert(TopicReader::open(&self.connector, &request.topic)?);
-        // The producer must know the same partitions as the comparison.
-        self.prepared_topics.remove(&request.topic);
-        let identity = reader.identity;
-        // If this is dropped, the watch reports it after the next write.
-        let _ = self.reports.try_send(TopicState {
-            name: request.topic,
-            table: request.table,
-            identity,
-            offsets: Default::default(),
-        });
-        Ok(identity.map_or(0, |topic| topic.partitions))
+            .insert(TopicReader::open(&self.connector, name)?);
+        Ok(reader.identity)
     }
 
-    pub(super) fn read_topic(&mut self) -> Result<Vec<TopicRecord>, Error> {
-        self.reader.as_mut().expect("it was opened").next_page()
-    }
-
-    pub(super) fn close_topic(&mut self) {
-        self.reader = None;
+    /// Also returns whether the topic's first records have been deleted.
+    pub(super) fn read_topic(&mut self) -> Result<(Vec<TopicRecord>, bool), Error> {
+        let reader = self.reader.as_mut().expect("it was opened");
+        Ok((reader.next_page()?, reader.has_expired))
     }
 
     pub(super) fn watch(&mut self, topics: Vec<TopicState>) {

@@ -1,5 +1,5 @@
-//! Asks now and then for the ID, the partitions and their ends of each table's topic that the sink has written
-//! to, and reports the offsets of new records.
+//! Asks now and then for the ID, the partitions and their ends of each table's topic that the sink has
+//! written to, and reports the offsets of new records.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::ops::Range;
