@@ -25,7 +25,8 @@ const TABLES: [&str; 6] = [
     "d.child",
     "d.a,d.b",
     "d.b,d.child,d.parent",
-    "d.*,!d.b",
+    // The source swaps these two, and the sink stops at that unless the wanted one is named.
+    "d.*,d.a,!d.b",
 ];
 
 pub(super) struct Operator {
