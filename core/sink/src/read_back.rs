@@ -20,8 +20,9 @@ pub(crate) struct ReadBack {
     comparison: Option<(Request, Stage)>,
     /// As of the latest milestone.
     rules: ColumnRules,
-    /// The next sweep waits until this many records are done: the table's rows, and the earlier deletes.
-    sweeps_after: u64,
+    /// The next call waits until this many records are done. A change from before the read must not pass the
+    /// filter, because its row may be gone. A sweep needs the table's rows, and the earlier deletes.
+    calls_after: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,12 +70,13 @@ impl ReadBack {
     pub(crate) fn call(&mut self, scn: Scn, queue: &Queue) -> Option<Output> {
         let (request, stage) = self.comparison.as_mut()?;
         let (next, output) = match stage {
+            _ if queue.records_done() < self.calls_after => return None,
             Stage::LoadDue => (Stage::Loading, Output::LoadTopic(request.clone())),
-            Stage::SweepDue if queue.records_done() >= self.sweeps_after => (
+            Stage::SweepDue => (
                 Stage::Sweeping,
                 Output::Sweep(scn, HiddenColumns::of(&self.rules, &request.table)),
             ),
-            Stage::Loading | Stage::Filtering | Stage::SweepDue | Stage::Sweeping => return None,
+            Stage::Loading | Stage::Filtering | Stage::Sweeping => return None,
         };
         *stage = next;
         Some(output)
@@ -95,9 +97,9 @@ impl ReadBack {
         is_compared
     }
 
-    /// Makes the next sweep wait for all that is in the queue.
+    /// Makes the next load or sweep wait for all that is in the queue.
     pub(crate) fn await_records(&mut self, queue: &Queue) {
-        self.sweeps_after = queue.records_pushed();
+        self.calls_after = queue.records_pushed();
     }
 
     pub(crate) fn continue_sweep(&mut self) {
