@@ -201,24 +201,21 @@ fn rejected_records_have_the_brokers_reason_and_cause_no_duplicates() {
     assert_eq!(values_through(&broker, &topic, "c"), ["a", "b", "c"]);
     wait_delivered(node, &name);
     let letters = broker.records(&letters);
-    assert_eq!(letters.len(), 3);
+    assert_eq!(letters.len(), 2);
     assert_eq!(letters[0]["key"], json!({ "id": 4 }));
-    for (letter, reason) in letters.iter().zip([
-        "--max-record-size",
-        "failed to validate record",
-        "collides with",
-    ]) {
+    for (letter, reason) in letters.iter().zip(["--max-record-size", "collides with"]) {
         assert_has(&letter["value"]["error"].to_string(), &[reason]);
     }
     wait::until("the metrics count them", || {
         let metrics = http::request(node.admin(), "GET", "/metrics", "")
             .ok()?
             .body;
-        metrics.find(&format!(r#"sink_dead_letters_total{{sink="{name}"}} 3"#))
+        metrics.find(&format!(r#"sink_dead_letters_total{{sink="{name}"}} 2"#))
     });
     wait_alert(&stage, "sink-dead-letters", true);
-    run(&stage, &format!("sinks ack {name}"));
+    run(&stage, &format!("sinks ack {name} --dead-letters"));
     wait_alert(&stage, "sink-dead-letters", false);
+    node.wait_output(&["sinks", "show", &name], "d.log: stale");
 }
 
 #[test]

@@ -181,6 +181,15 @@ impl ReadBack {
         let (_, Some(avro)) = self.clients().await? else {
             return Ok(());
         };
+        self.fetch_schemas_from(avro, messages).await
+    }
+
+    /// A read-only encoder has schemas that the registry does not.
+    pub(super) async fn fetch_schemas_from(
+        &self,
+        avro: &AvroEncoder,
+        messages: Vec<&Bytes>,
+    ) -> Result<(), ReadError> {
         let state = self.state.lock().await;
         let ids = BTreeSet::from_iter(
             messages

@@ -69,6 +69,11 @@ async fn compare(
             avro.encode(&mut records)
                 .await
                 .map_err(|(_, failure)| failure.into_text())?;
+            let messages = records
+                .iter()
+                .flat_map(|record| [&record.key, &record.value]);
+            let fetched = read_back.fetch_schemas_from(avro, messages.collect()).await;
+            fetched.map_err(|error| error.to_string())?;
         }
         if read_back.filter(&mut records).await.is_some() {
             read_back.check().await.map_err(|error| error.to_string())?;

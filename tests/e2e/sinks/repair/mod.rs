@@ -244,7 +244,13 @@ fn consumer_that_ignores_case_keeps_a_row_whose_key_a_cascade_has_respelled() {
 #[test]
 fn repair_deletes_the_rows_under_a_former_primary_key() {
     let stage = shop("repair-new-key", Version::V8_0);
-    let sink = add_sink(&stage, "");
+    let (sink, brokers) = (unique("repair"), Broker::shared().address());
+    let options = "--tables d.orders --snapshot --create-topics --partitions 1";
+    run(
+        &stage,
+        &format!("sinks add {sink} --kafka {brokers} {options}"),
+    );
+    wait_delivered(stage.node(), &sink);
     stage.run(&["ALTER TABLE d.orders DROP PRIMARY KEY, ADD PRIMARY KEY (id, state)"]);
     wait_state(&stage, &sink, "stale");
     run(&stage, &format!("sinks repair {sink}"));
