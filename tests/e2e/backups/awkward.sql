@@ -31,7 +31,7 @@ INSERT INTO legacy VALUES
   (1, '2021-02-31', _cp932 x'ED408790', _big5 x'A2CC', _cp1250 x'81', '👍', 3, 1), (2, NULL, '', '', '', '', 1, 3);
 
 CREATE TABLE keyless (name VARCHAR(9), lat FLOAT);
-INSERT INTO keyless VALUES ('a', 51.500729), ('a', 51.500729), ('b', 48.858372);
+INSERT INTO keyless VALUES ('a', 51.500729), ('a', 51.500729), ('b', 48.858372), ('z', -0e0);
 CREATE TABLE files (id INT PRIMARY KEY, body LONGBLOB, text LONGTEXT CHARSET utf8mb4);
 INSERT INTO files VALUES (1, REPEAT(0xff, 2500000), REPEAT('é', 200000)), (2, '', '');
 CREATE TABLE parts (id INT PRIMARY KEY) PARTITION BY HASH (id) PARTITIONS 3;

@@ -9,6 +9,7 @@ use kingbus_mysql::{Session, SessionError};
 use kingbus_source::{Release, SESSION_SETUP};
 
 use super::DATABASE_START;
+use super::zeros::Zeros;
 
 /// The values with which a server accepts every table, row and function that any server can have.
 const GLOBALS: [(&str, &str); 3] = [
@@ -32,6 +33,7 @@ const SESSION: [(&str, &str); 8] = [
 const SQL_MODE: &str = "SET SESSION sql_mode = 'NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES';\n";
 
 const CREATE_TABLE: &str = "CREATE TABLE ";
+const INSERT: &str = "INSERT INTO `";
 const MYSQL_GTIDS: &str = "SET @@GLOBAL.GTID_PURGED=";
 /// Since 5.7.36, this comment and the GTIDs follow the rows.
 const LATE_GTIDS: &str = "-- GTID state at the end";
@@ -64,6 +66,8 @@ pub struct LoadFilter {
     held: Vec<u8>,
     line: Line,
     is_after_header: bool,
+    /// Whether an `INSERT` here is the tool's own.
+    is_in_rows: bool,
     expects_late_gtids: bool,
     has_accounts: bool,
     /// The statements that activate the accounts, until they are passed on.
@@ -77,6 +81,7 @@ enum Line {
     #[default]
     Undecided,
     Other,
+    Rows(Zeros),
     Table,
     Gtids,
     Lock,
@@ -198,15 +203,17 @@ impl LoadFilter {
             let len = memchr::memchr(b'\n', bytes).map_or(bytes.len(), |at| at + 1);
             let len = match self.line {
                 Line::Undecided => len.min(LINE_START_BYTES - self.held.len()),
-                Line::Other | Line::Table | Line::Gtids | Line::Lock => len,
+                Line::Other | Line::Rows(_) | Line::Table | Line::Gtids | Line::Lock => len,
             };
             let (part, rest) = bytes.split_at(len);
             bytes = rest;
             let ends_line = part.ends_with(b"\n");
-            if self.line == Line::Other {
-                out.extend_from_slice(part);
-            } else {
-                self.held.extend_from_slice(part);
+            match &mut self.line {
+                Line::Other => out.extend_from_slice(part),
+                Line::Rows(zeros) => zeros.take(part, out),
+                Line::Undecided | Line::Table | Line::Gtids | Line::Lock => {
+                    self.held.extend_from_slice(part)
+                }
             }
             if self.line == Line::Undecided && (ends_line || self.held.len() == LINE_START_BYTES) {
                 self.line = self.classify(out);
@@ -227,6 +234,15 @@ impl LoadFilter {
         if starts(CREATE_TABLE) {
             return Line::Table;
         }
+        // The body of a routine, trigger or event can have such a line too.
+        if starts(INSERT) && self.is_in_rows {
+            let mut zeros = Zeros::default();
+            zeros.take(&std::mem::take(&mut self.held), out);
+            return Line::Rows(zeros);
+        }
+        if starts("DELIMITER ") {
+            self.is_in_rows = !starts("DELIMITER ;;");
+        }
         if starts(LOCK_TABLE) {
             return Line::Lock;
         }
@@ -236,6 +252,7 @@ impl LoadFilter {
         }
         self.expects_late_gtids |= starts(LATE_GTIDS);
         if let Some(database) = self.held.strip_prefix(DATABASE_START.as_bytes()) {
+            self.is_in_rows = true;
             let follows_accounts = self.has_accounts;
             self.has_accounts |= database == b"`mysql`\n";
             if !std::mem::replace(&mut self.is_after_header, true) {
@@ -252,7 +269,7 @@ impl LoadFilter {
     fn release(&mut self, ends_line: bool, out: &mut Vec<u8>) {
         match self.line {
             Line::Undecided => return,
-            Line::Other => {}
+            Line::Other | Line::Rows(_) => {}
             Line::Table | Line::Gtids | Line::Lock if self.held.len() > HELD_BYTES_MAX => {
                 self.line = Line::Other
             }
@@ -337,6 +354,19 @@ mod tests {
         assert_eq!(
             filtered(&format!("{gtids}{data}{gtids}")),
             format!("{SQL_MODE}{data}\nACTIVATE;\n")
+        );
+    }
+
+    #[test]
+    fn negative_zero_gets_an_exponent_only_as_a_value() {
+        let start = format!("{DATABASE_START}`d`\n");
+        let rows = |zero| {
+            format!("{INSERT}(-0,` VALUES ({zero},-0.5,'\\',-0,\\\\',{zero}),(1e-0,{zero});\n")
+        };
+        let routine = format!("DELIMITER ;;\n{}DELIMITER ;\n", rows("-0"));
+        assert_eq!(
+            filtered(&format!("{start}{routine}{}", rows("-0"))),
+            format!("{SQL_MODE}{start}{routine}{}\nACTIVATE;\n", rows("-0e0"))
         );
     }
 

@@ -7,6 +7,7 @@
 mod load;
 mod position;
 mod relay;
+mod zeros;
 
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::failover_state::Server;

@@ -279,7 +279,7 @@ impl Column<'_> {
             .any(|start| self.collation.starts_with(start));
         match self.kind.split(['(', ' ']).next()? {
             // A DOUBLE is printed with all its digits. So is a FLOAT with a fixed number of decimals.
-            "float" if !self.kind.contains('(') => Some(format!("{name} + 0e0")),
+            "float" if !self.kind.contains('(') => Some(format!("{name} * 1e0")),
             "enum" | "set" => {
                 has_empty_member(self.kind).then(|| format!("CAST({name} AS UNSIGNED)"))
             }
@@ -348,14 +348,14 @@ fn values_are_read_exactly_in_each_tools_query() {
         (
             "* FROM `my t`".to_owned(),
             format!(
-                "`id`, {odd} + 0e0 AS {odd}, `fixed`, CONVERT(`kanji` USING binary) AS `kanji`, `text`, \
+                "`id`, {odd} * 1e0 AS {odd}, `fixed`, CONVERT(`kanji` USING binary) AS `kanji`, `text`, \
                  CAST(`blank` AS UNSIGNED) AS `blank`, `plain`|`my t`|"
             ),
         ),
         (
             format!("{odd}, `hidden`, row_start FROM `t` FOR SYSTEM_TIME ALL"),
             format!(
-                "{odd} + 0e0 AS {odd}, `hidden` + 0e0 AS `hidden`, row_start|`t`| FOR SYSTEM_TIME ALL"
+                "{odd} * 1e0 AS {odd}, `hidden` * 1e0 AS `hidden`, row_start|`t`| FOR SYSTEM_TIME ALL"
             ),
         ),
     ] {
