@@ -10,9 +10,11 @@ use crate::models::source::mariadb::state;
 
 /// Queries for what no model server has: other engines, JSON columns, row history, events, a list of
 /// sources to fail over to, and applier workers.
-const EMPTY_QUERIES: [&str; 8] = [
+const EMPTY_QUERIES: [&str; 10] = [
     "WHERE ENGINE <> 'InnoDB'",
     "WHERE DATA_TYPE = 'json'",
+    "WHERE DATA_TYPE = 'float'",
+    "WHERE EXTRA LIKE '%STORED GENERATED%'",
     "WHERE DATA_TYPE IN ('enum', 'set')",
     "WHERE GENERATION_EXPRESSION = 'ROW START'",
     "WHERE TABLE_TYPE = 'SYSTEM VERSIONED'",
