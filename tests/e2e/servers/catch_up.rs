@@ -271,6 +271,23 @@ fn slow_server_that_was_promoted_too_early_is_named_and_not_erased() {
 }
 
 #[test]
+fn slow_source_that_returns_after_an_early_promotion_is_not_the_writer() {
+    let (mut set, _operator, proxy) = beside_a_tool("catch-up-return", Version::V8_4);
+    set.servers[1].run(&["STOP REPLICA"]);
+    proxy.set(Mode::Closed);
+    set.servers[0].run(&["INSERT INTO shop.items VALUES (2, 'milk')"]);
+    kill_source(&mut set);
+    promote(&set.servers[1]);
+    set.servers[1].run(&["INSERT INTO shop.items VALUES (3, 'rice')"]);
+    set.wait_alert("promoted-too-early", &set.address(1));
+
+    set.servers[0].resume();
+    set.wait_alert("multiple-writable-servers", "has the newer writes");
+    let path = format!("/writer/{}", set.address(0));
+    assert_eq!(set.cluster.nodes[0].call("GET", &path, "").code, 503);
+}
+
+#[test]
 fn slow_mariadb_replica_of_a_server_that_was_promoted_too_early_is_not_called_up_to_date() {
     let (mut set, operator, proxy) = beside_a_tool("catch-up-late", Version::Maria11_8);
     set.servers[1].run(&["STOP SLAVE"]);

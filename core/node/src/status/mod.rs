@@ -209,7 +209,11 @@ impl Reporter<'_> {
         let catalog = &self.node.applied.catalog;
         let source = catalog.source.as_ref()?.server();
         let is_fresh = self.freshness.is_recent(self.node);
-        let is_blocked = catalog.failover_state.blocks_writes()
+        // If the source returns, its writes would diverge from those of the promoted server.
+        let has_rival =
+            (catalog.safeguards.promoted_without.keys()).any(|server| *server != source);
+        let is_blocked = has_rival
+            || catalog.failover_state.blocks_writes()
             || catalog.distrusts_source()
             || catalog.stood_down.is_some()
             || self
