@@ -1,11 +1,7 @@
-//! Finds the mistakes in patterns that would publish hidden data: a typo, and an edit that drops a rule.
+//! Finds the typos in patterns that would publish hidden data.
 
-use std::collections::BTreeSet;
-
-use super::pattern::{parse, split_list};
-use super::{InvalidPattern, Selection, TablePattern, Treatment};
-use crate::history::State;
-use crate::{History, Name, fold_case};
+use super::{Selection, TablePattern, Treatment};
+use crate::{History, Name};
 
 impl Selection {
     /// Returns the exclusions and column rules that name something which has never existed. Those outside of
@@ -90,94 +86,6 @@ impl Selection {
         });
         unmatched.collect()
     }
-
-    /// Returns the tables and columns that `old` hides, and of which this selection delivers more without
-    /// naming them. Where the history has no definition, the old patterns stand for the columns.
-    pub fn revealed_since(
-        &self,
-        old: &Selection,
-        history: &History,
-    ) -> BTreeSet<(Name, Option<String>)> {
-        let [old, new] = [old, self].map(|selection| {
-            let mut selection = selection.clone();
-            selection.follow_renames(history.renames(), u64::MAX);
-            selection
-        });
-        let mut revealed = BTreeSet::new();
-        let mut check = |name: &Name, columns: &[&str]| {
-            if !new.wants(&name.0, &name.1) {
-                return;
-            }
-            let is_excluded = |by: &Selection| {
-                by.excludes(&name.0, &name.1) || by.excluded_relative(name).is_some()
-            };
-            if is_excluded(&old) && !is_excluded(&new) && !new.names_table(name) {
-                revealed.insert((name.clone(), None));
-            }
-            for column in columns {
-                let is_named = new.names_in_list(name, &column.to_lowercase())
-                    || new.names_table(name) && !old.may_exclude_columns(&name.0, &name.1);
-                if exposure(new.treatment(name, column)) > exposure(old.treatment(name, column))
-                    && !is_named
-                {
-                    revealed.insert((name.clone(), Some((*column).to_owned())));
-                }
-            }
-        };
-        for (name, columns) in history.tables() {
-            // The stored binlog can still have a column that was dropped.
-            let ruled = old
-                .rules_of(name)
-                .filter(|rule| rule.treatment != Treatment::Include);
-            let mut columns = columns.unwrap_or_default();
-            let dropped = Vec::from_iter(ruled.filter_map(|rule| rule.column.literal()).filter(
-                |column| {
-                    !columns.iter().any(|own| fold_case(own) == *column)
-                        && !history.is_unknown(name)
-                        && !history.never_had(name, Some(column))
-                },
-            ));
-            columns.extend(dropped);
-            check(name, &columns);
-        }
-        let columns = old.columns.iter().map(|rule| match rule.treatment {
-            Treatment::Include => (&rule.table, Some("*".to_owned())),
-            _ => (&rule.table, Some(rule.column.filled("*"))),
-        });
-        for (tables, column) in columns.chain(old.excluded.iter().map(|tables| (tables, None))) {
-            let example = (tables.database.filled("*"), tables.table.filled("*"));
-            let was_dropped = tables.literal().is_some()
-                && history.now(&example) == State::Absent
-                && !history.never_had(&example, None);
-            if history.is_unknown(&example) || was_dropped {
-                check(&example, column.as_deref().as_slice());
-            }
-        }
-        revealed
-    }
-
-    /// Parses a list of table patterns and column patterns, for [`hides`](Self::hides).
-    pub fn accepting(patterns: &str) -> Result<Selection, InvalidPattern> {
-        let mut selection = Selection::default();
-        for text in split_list(patterns)? {
-            if parse(text)?.names.len() > 2 {
-                selection = selection.without_columns(text)?;
-            } else {
-                selection
-                    .excluded
-                    .extend(text.parse::<Selection>()?.included);
-            }
-        }
-        Ok(selection.for_source(None))
-    }
-
-    /// Whether a pattern excludes this table, or this column of it.
-    pub fn hides(&self, (database, table): &Name, column: Option<&str>) -> bool {
-        match column {
-            Some(column) => self.excludes_column(database, table, column),
-            None => self.excludes(database, table),
-        }
-    }
 }
 
 impl TablePattern {
@@ -210,14 +118,6 @@ impl TablePattern {
 fn is_similar(name: &str, typed: &str) -> bool {
     let edits_max = if typed.len() > 7 { 2 } else { 1 };
     strsim::osa_distance(&name.to_lowercase(), &typed.to_lowercase()) <= edits_max
-}
-
-fn exposure(treatment: &Treatment) -> u8 {
-    match treatment {
-        Treatment::Exclude | Treatment::Constant(_) => 0,
-        Treatment::Hash(_) => 1,
-        Treatment::Include => 2,
-    }
 }
 
 #[cfg(test)]
@@ -312,60 +212,6 @@ mod tests {
             "d.t.a=a b...",
         ] {
             assert!(is_valid(masks), "{masks}");
-        }
-    }
-
-    #[test]
-    fn edit_reveals_what_was_dropped_but_may_still_be_in_the_binlog() {
-        for (statement, old, expected) in [
-            ("ALTER TABLE t DROP ssn", select("", "d.t.ssn"), Some("ssn")),
-            ("ALTER TABLE t DROP ssn", select("", "*.*.ssn"), Some("ssn")),
-            ("DROP TABLE t", select("", "d.t.ssn"), Some("ssn")),
-            ("DROP TABLE t", select("!d.t", ""), None),
-        ] {
-            let mut history = history();
-            ddl(&mut history, 12, statement);
-            let revealed = Selection::default().revealed_since(&old, &history);
-            let table = ("d".to_owned(), "t".to_owned());
-            assert_eq!(
-                revealed,
-                [(table, expected.map(str::to_owned))].into(),
-                "{old:?}"
-            );
-        }
-    }
-
-    #[test]
-    fn edit_reveals_what_it_stops_hiding_without_naming_it() {
-        let listed = |columns| Selection::default().only_columns(columns).expect("valid");
-        let masked = |columns| {
-            Selection::default()
-                .with_masks(columns, "k")
-                .expect("valid")
-        };
-        for (old, new, known, unknown) in [
-            (
-                select("", "d.t.ssn"),
-                select("", "d.t.phone"),
-                "t.ssn",
-                "t.ssn",
-            ),
-            (select("", "d.t.ssn"), select("", "d.*.ssn"), "", ""),
-            (select("", "d.t.ssn"), select("d.u", ""), "", ""),
-            (select("", "d.t.ssn"), select("d.t", ""), "t.ssn", "t.ssn"),
-            (select("", "d.t.ssn"), masked("d.t.ssn"), "t.ssn", "t.ssn"),
-            (masked("d.t.ssn"), masked("d.t.ssn=x"), "", ""),
-            (listed("d.t.id"), listed("d.t.id,d.t.ssn"), "", ""),
-            (listed("d.t.id"), listed("d.u.id"), "t.phone t.ssn", "t.*"),
-            (select("d.*,!d.t", ""), select("d.*,!d.u", ""), "t.", "t."),
-            (select("d.*,!d.t", ""), select("d.*,d.t", ""), "", ""),
-        ] {
-            for (history, expected) in [(history(), known), (History::default(), unknown)] {
-                let revealed = new.revealed_since(&old, &history).into_iter();
-                let names = revealed
-                    .map(|(name, column)| format!("{}.{}", name.1, column.unwrap_or_default()));
-                assert_eq!(Vec::from_iter(names).join(" "), expected, "{old:?} {new:?}");
-            }
         }
     }
 }

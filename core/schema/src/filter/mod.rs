@@ -4,6 +4,7 @@
 
 mod checks;
 mod columns;
+mod edits;
 mod inherited;
 mod pattern;
 mod sets;

@@ -71,6 +71,17 @@ impl Glob {
         self.0.join(text)
     }
 
+    /// Returns a name that both patterns match, with `*` for any text.
+    pub(super) fn overlap(&self, other: &Glob) -> Option<String> {
+        let (own, others) = (self.filled("*"), other.filled("*"));
+        let mixed = [self.filled(&others), other.filled(&own)];
+        let ends = |glob: &Glob| glob.0.last().cloned().unwrap_or_default();
+        let joined =
+            [(self, other), (other, self)].map(|(a, b)| format!("{}*{}", a.prefix(), ends(b)));
+        let mut names = [own, others].into_iter().chain(joined).chain(mixed);
+        names.find(|name| self.matches(name) && other.matches(name))
+    }
+
     pub(super) fn make_lowercase(&mut self) {
         for piece in &mut self.0 {
             *piece = fold_case(piece);
