@@ -17,8 +17,8 @@ const HAS_LOST_MEMBER: &str = "DATA_TYPE IN ('enum', 'set') AND CHARACTER_SET_NA
     'utf16le', 'utf32', 'gb18030') AND COLUMN_TYPE LIKE '%?%'";
 
 /// `SHOW CREATE TABLE` prints it with six digits.
-const HAS_FLOAT_DEFAULT: &str =
-    "DATA_TYPE = 'float' AND NUMERIC_SCALE IS NULL AND COLUMN_DEFAULT NOT IN ('0', 'NULL')";
+const HAS_FLOAT_DEFAULT: &str = "DATA_TYPE = 'float' AND NUMERIC_SCALE IS NULL AND COLUMN_DEFAULT <> '0' AND \
+    COLUMN_DEFAULT RLIKE '^-?[0-9.]+(e[-+]?[0-9]+)?$' AND EXTRA NOT LIKE '%DEFAULT_GENERATED%'";
 
 const IS_STORED_GENERATED: &str = "EXTRA LIKE '%STORED GENERATED%'";
 
@@ -64,12 +64,19 @@ impl Session<'_> {
         is_wanted: impl Fn(&[String; 3]) -> bool,
     ) -> Result<Vec<InexactColumn>, SessionError> {
         let mut found = self.inexact_definitions(seen, keeps_history, &is_wanted)?;
+        let generated = self.columns_where(IS_STORED_GENERATED)?;
+        let wanted = generated.iter().filter(|name| is_wanted(name));
+        for (database, table) in
+            BTreeSet::from_iter(wanted.map(|[database, table, _]| (database, table)))
+        {
+            found.extend(self.recomputed_columns(database, table, &is_wanted)?);
+        }
         let documents = self.columns_where(IS_DOCUMENT)?;
         found.extend(self.inexact_documents(documents.into_iter().filter(is_wanted))?);
         Ok(found)
     }
 
-    /// The part of [`inexact_columns`](Self::inexact_columns) without JSON. It can leave the session in UTC.
+    /// The part of [`inexact_columns`](Self::inexact_columns) that does not depend on the rows.
     pub fn inexact_definitions(
         &mut self,
         seen: &Observation,
@@ -96,47 +103,34 @@ impl Session<'_> {
                 found.push(InexactColumn { name, reason });
             }
         }
-        let generated = self.columns_where(IS_STORED_GENERATED)?;
-        let wanted = generated.iter().filter(|name| is_wanted(name));
-        for (database, table) in
-            BTreeSet::from_iter(wanted.map(|[database, table, _]| (database, table)))
-        {
-            let changed = self.recomputed_columns(database, table)?;
-            let names = changed
-                .into_iter()
-                .map(|column| [database.clone(), table.clone(), column]);
-            let reason = Inexactness::TimeZone;
-            found.extend(
-                names
-                    .filter(&is_wanted)
-                    .map(|name| InexactColumn { name, reason }),
-            );
-        }
         Ok(found)
     }
 
+    /// `DEFAULT()` needs a row, and is NULL for one of an outer join. `LIMIT` turns that row into a real one,
+    /// in a temporary table that has the same default.
     fn has_rounded_default(&mut self, name: &[String; 3]) -> Result<bool, SessionError> {
         let [database, table, column] = name.each_ref().map(|part| identifier(part));
         let query = format!(
-            "SELECT DEFAULT(t.{column}), DEFAULT(t.{column}) + 0e0 FROM (SELECT 1) AS one \
-             LEFT JOIN {database}.{table} AS t ON TRUE LIMIT 1"
+            "SELECT DEFAULT(d.{column}), DEFAULT(d.{column}) + 0e0 FROM (SELECT t.{column} FROM \
+             (SELECT 1) AS one LEFT JOIN {database}.{table} AS t ON TRUE LIMIT 1) AS d"
         );
         match self.rows(&query) {
-            Ok(rows) => Ok(matches!(&rows.concat()[..], [shown, exact]
-                if shown.parse::<f32>().ok() != exact.parse::<f32>().ok())),
-            // It has been dropped, or its default is an expression.
-            Err(SessionError::Rejected { .. }) => Ok(false),
+            Ok(rows) => Ok(!matches!(&rows.concat()[..], [shown, exact]
+                if shown.parse::<f32>().is_ok_and(|shown| exact.parse() == Ok(shown)))),
+            Err(SessionError::Rejected { code, .. }) => Ok(!DROPPED.contains(&code)),
             Err(error) => Err(error),
         }
     }
 
-    /// Returns the stored generated columns that would get another value in UTC.
-    fn recomputed_columns(
+    /// Returns the stored generated columns that would get another value in UTC. It can leave the session in
+    /// that time zone.
+    pub fn recomputed_columns(
         &mut self,
         database: &str,
-        table: &str,
-    ) -> Result<Vec<String>, SessionError> {
-        let table = format!("{}.{}", identifier(database), identifier(table));
+        name: &str,
+        is_wanted: impl Fn(&[String; 3]) -> bool,
+    ) -> Result<Vec<InexactColumn>, SessionError> {
+        let table = format!("{}.{}", identifier(database), identifier(name));
         let create = match self.rows(&format!("SHOW CREATE TABLE {table}")) {
             Err(SessionError::Rejected { code, .. }) if DROPPED.contains(&code) => {
                 return Ok(Vec::new());
@@ -145,11 +139,19 @@ impl Session<'_> {
         };
         let mut found = Vec::new();
         for (column, expression) in stored_with_time_zone(&create) {
+            let quoted = identifier(&column);
+            let name = [database.to_owned(), name.to_owned(), column];
+            if !is_wanted(&name) {
+                continue;
+            }
             self.execute("SET SESSION time_zone = '+00:00'")?;
-            let name = identifier(&column);
             let query =
-                format!("SELECT 1 FROM {table} WHERE NOT ({name} <=> {expression}) LIMIT 1");
-            found.extend(self.finds_row(&query)?.then_some(column));
+                format!("SELECT 1 FROM {table} WHERE NOT ({quoted} <=> {expression}) LIMIT 1");
+            let reason = Inexactness::TimeZone;
+            found.extend(
+                self.finds_row(&query)?
+                    .then_some(InexactColumn { name, reason }),
+            );
         }
         Ok(found)
     }

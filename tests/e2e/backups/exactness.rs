@@ -118,10 +118,17 @@ fn slow_value_that_is_deleted_during_the_dump_still_makes_it_inexact() {
 
 #[test]
 fn slow_generated_local_time_and_a_rounded_default_make_a_dump_inexact() {
-    for version in [Version::V8_4, Version::V5_7, Version::Maria10_11] {
+    for version in [
+        Version::V9_6,
+        Version::V8_4,
+        Version::V5_7,
+        Version::Maria10_11,
+        Version::Maria11_8,
+    ] {
         let stage = Stage::start("backup-local-time", version, "");
         stage.write(&[
             "CREATE TABLE shop.t (ts TIMESTAMP NULL, day DATE AS (DATE(ts)) STORED, f FLOAT DEFAULT 0.1)",
+            "CREATE TABLE shop.e (f FLOAT NOT NULL DEFAULT 0.1, g FLOAT NOT NULL DEFAULT -1e30)",
             "SET time_zone = '+09:00'",
             "INSERT INTO shop.t (ts) VALUES ('2020-01-01 12:00')",
         ]);
@@ -130,6 +137,7 @@ fn slow_generated_local_time_and_a_rounded_default_make_a_dump_inexact() {
             "SET time_zone = '+09:00'",
             "INSERT INTO shop.t (ts) VALUES ('2020-01-01 01:00')",
             "ALTER TABLE shop.t ALTER f SET DEFAULT 1.2345678",
+            "ALTER TABLE shop.e ALTER f SET DEFAULT 1.2345678",
         ]);
         stage
             .operator
@@ -138,7 +146,8 @@ fn slow_generated_local_time_and_a_rounded_default_make_a_dump_inexact() {
                 host(&stage.source)
             ))
             .expect(3, "shop.t.day (generated in another time zone")
-            .expect(3, "shop.t.f (a FLOAT default");
+            .expect(3, "shop.t.f (a FLOAT default")
+            .expect(3, "shop.e.f (a FLOAT default");
     }
 }
 

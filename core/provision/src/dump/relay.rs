@@ -149,7 +149,7 @@ impl Relay {
             let columns =
                 on(io, &self.dump.donor).rows(&format!("SHOW FULL COLUMNS FROM {table}"))?;
             let columns = Vec::from_iter(columns.iter().filter_map(|row| Column::of(row)));
-            self.check_documents(io, table, &columns)?;
+            self.check_values(io, table, &columns)?;
             replacement = exact_list(list, &columns)
                 .map(|list| format!("{ROWS_QUERY_START}{list} FROM {table}{rest}"));
         }
@@ -175,7 +175,7 @@ impl Relay {
     }
 
     /// Only the tool's own snapshot has the values that are in the dump.
-    fn check_documents(
+    fn check_values(
         &mut self,
         io: &mut dyn Io,
         table: &str,
@@ -184,7 +184,9 @@ impl Relay {
         let is_document =
             |column: &&Column<'_>| column.kind == "json" && !column.extra.contains(" GENERATED");
         let documents = Vec::from_iter(columns.iter().filter(is_document));
-        if documents.is_empty() {
+        let has_generated =
+            (columns.iter()).any(|column| column.extra.contains("STORED GENERATED"));
+        if documents.is_empty() && !has_generated {
             return Ok(());
         }
         let mut session = on(io, &self.dump.donor);
@@ -200,6 +202,11 @@ impl Relay {
             .map(|column| [database.clone(), table.clone(), column.name.to_owned()]);
         let found = session.inexact_documents(names.filter(|name| self.dump.must_keep(name)))?;
         self.inexact.extend(found);
+        if has_generated {
+            let must_keep = |name: &_| self.dump.must_keep(name);
+            let found = session.recomputed_columns(&database, &table, must_keep)?;
+            self.inexact.extend(found);
+        }
         Ok(())
     }
 

@@ -134,8 +134,11 @@ impl Export {
                 sql::text(database),
                 sql::text(new_name)
             );
-            definitions += &definition(server, table)?;
-            export.tables.push(TableExport::new(table, columns));
+            let create = definition(server, table)?;
+            let mut exported = TableExport::new(table, columns);
+            exported.may_be_inexact |= create.contains(" GENERATED ALWAYS AS ");
+            export.tables.push(exported);
+            definitions += &create;
             if table.new_name.is_none() {
                 export.end += &triggers(server, &table.name)?;
             }
