@@ -256,10 +256,12 @@ impl Rebuild {
         let cluster = &target.cluster;
         let uuid = cluster.records_any_comparison.then_some(seen.uuid);
         let may_differ = self.attach.as_candidate || uuid.is_some();
-        if target.is_candidate()
+        let has_result = target.is_candidate()
             || cluster.differs(server, seen)
-            || may_differ && !cluster.abandoned.is_empty()
-        {
+            || may_differ && !cluster.abandoned.is_empty();
+        // This counts as an equal comparison, and would also clear the source, whose rows a backup or
+        // another donor may not have.
+        if has_result && !cluster.doubts_source() {
             plan.task(
                 server,
                 "Clear the result of its last comparison",
