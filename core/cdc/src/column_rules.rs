@@ -67,7 +67,7 @@ impl ColumnRules {
         let columns = definition.into_iter().flat_map(|(_, known)| &known.columns);
         columns
             .map(|column| column.name.clone())
-            .filter(|name| *self.selection.treatment(table, name) == Treatment::Include)
+            .filter(|name| self.selection.was_always_visible(table, name))
             .collect()
     }
 }
@@ -118,6 +118,13 @@ impl Scope {
             return Err(TableError::relative_of_excluded(name, &excluded));
         }
         Ok(())
+    }
+
+    /// Returns the error for a table that a token has lost to an excluded one, if the stream asks for it.
+    pub(crate) fn displaced(&self, name: &Name) -> Option<TableError> {
+        let excluded = self.privileges.displaced_by(name)?;
+        (self.filter.wants(&name.0, &name.1))
+            .then(|| TableError::relative_of_excluded(name, &excluded))
     }
 
     fn has_rules_for(&self, (database, table): &Name) -> bool {

@@ -45,7 +45,7 @@ pub enum TableError {
     )]
     HiddenColumnMissing { database: String, table: String },
     #[error(
-        "{table} may have the rows of {excluded}, which is excluded. In the sink's tables, add \
+        "{table} may have the rows of {excluded}, which is excluded. In the tables of the sink or token, add \
          '!{table}' to exclude it too, or '{table}' to deliver it"
     )]
     RelativeOfExcluded { table: String, excluded: String },

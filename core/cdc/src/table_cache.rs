@@ -291,6 +291,8 @@ impl Tables {
                 }
                 Err(error) => Mapping::Unreadable(name.clone(), error.to_string()),
             };
+        } else if let Some(error) = self.scope.displaced(&mapped) {
+            described.mapping = Mapping::Unreadable(mapped.clone(), error.to_string());
         }
         if self.needs_cascades {
             schema.request_cascades(number, &mapped);

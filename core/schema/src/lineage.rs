@@ -54,14 +54,8 @@ impl Lineage {
             Ddl::CopyTrigger { table, copy } => self.add(number, copy, Origin::Copy(table.clone())),
             Ddl::Rows(DdlKind::ExchangePartition, tables) => {
                 let [a, b] = &tables[..] else { return };
-                // A table that was made like the other is there to stage or archive its rows.
-                let is_like =
-                    |copy, of: &Name| self.since(copy, Origin::Copy(of.clone())).is_some();
-                for (table, other, is_wanted) in [(a, b, !is_like(b, a)), (b, a, !is_like(a, b))] {
-                    if is_wanted {
-                        self.add(number, table, Origin::Copy(other.clone()));
-                    }
-                }
+                self.add(number, a, Origin::Copy(b.clone()));
+                self.add(number, b, Origin::Copy(a.clone()));
             }
             Ddl::Create { table, body, .. } => self.add_columns(number, table, *body),
             Ddl::Alter { table, clauses, .. } => {

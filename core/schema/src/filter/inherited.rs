@@ -27,19 +27,42 @@ impl Selection {
         if self.excluded.is_empty() || self.names_table(table) {
             return None;
         }
-        self.excluded_ancestor(table)
+        self.excluded_ancestor(table, self.renamed_until)
             .or_else(|| self.excluded_successor(table))
     }
 
-    fn excluded_ancestor(&self, table: &Name) -> Option<Name> {
+    /// Returns the excluded table that has taken this one's place or exchanged a partition with it, if this
+    /// one was permitted until then. Its readers would not notice that they no longer get its rows.
+    pub fn displaced_by(&self, table: &Name) -> Option<Name> {
+        if self.excluded.is_empty() || self.names_table(table) || !self.wants(&table.0, &table.1) {
+            return None;
+        }
+        let excluded = self.excluded_ancestor(table, self.renamed_until)?;
+        let parents = self.renames.parents(table, self.renamed_until);
+        let exchanges = parents.filter(|(other, number)| {
+            let mut origins = self.renames.parents(other, *number);
+            origins.any(|(origin, _)| folded(origin) == folded(table))
+        });
+        let departures = self.successors_of(table).map(|(_, number)| *number);
+        let first = exchanges
+            .map(|(_, number)| number)
+            .chain(departures)
+            .min()?;
+        let was_permitted = self
+            .excluded_ancestor(table, first.saturating_sub(1))
+            .is_none();
+        was_permitted.then_some(excluded)
+    }
+
+    fn excluded_ancestor(&self, table: &Name, until: u64) -> Option<Name> {
         let mut seen = BTreeSet::from([table]);
         let mut pending = vec![table];
         while let Some(name) = pending.pop() {
-            for (parent, number) in self.renames.parents(name, self.renamed_until) {
+            for (parent, _) in self.renames.parents(name, until) {
                 if shadow::originals(&parent.1).any(|original| original == name.1) {
                     continue;
                 }
-                if self.excludes(&parent.0, &parent.1) && !self.is_staging(parent, name, number) {
+                if self.excludes(&parent.0, &parent.1) {
                     return Some(parent.clone());
                 }
                 if seen.insert(parent) {
@@ -48,23 +71,6 @@ impl Selection {
             }
         }
         None
-    }
-
-    /// Whether an excluded name has only served to replace `table` in transaction `number`, as in a usual
-    /// migration. An exclusion without wildcards is more likely for a secret, so it needs more evidence.
-    fn is_staging(&self, excluded: &Name, table: &Name, number: u64) -> bool {
-        let was_vacated = |name, by| self.successors_of(name).any(|(_, from)| *from <= by);
-        let mut arrivals = self.renames.renamed_from(excluded);
-        if !was_vacated(table, number) || arrivals.any(|(_, at)| was_vacated(excluded, at)) {
-            return false;
-        }
-        let is_named = (self.excluded.iter())
-            .any(|one| one.literal().is_some() && one.matches(&excluded.0, &excluded.1));
-        let was_renamed = |new, old| self.renames.renamed_from(new).any(|(one, _)| one == old);
-        let mut origins = self.renames.parents(excluded, number);
-        !is_named
-            || origins.any(|(origin, _)| origin == table)
-                && !(was_renamed(excluded, table) && was_renamed(table, excluded))
     }
 
     /// A pattern such as `*_old` is for what migrations leave behind, which was wanted until then. So
@@ -157,6 +163,13 @@ impl Selection {
         };
         self.renames
             .later_column_names(&self.names_after(&table, 0), column, 0)
+    }
+
+    /// Whether no column that has had this name is hidden, even under a later name.
+    pub fn was_always_visible(&self, table: &Name, column: &str) -> bool {
+        let tables = Vec::from_iter(self.renames.former_names(table, u64::MAX).tables);
+        let names = self.renames.later_column_names(&tables, column, 0);
+        (names.iter()).all(|name| *self.treatment(table, name) == Treatment::Include)
     }
 
     /// Whether a table's columns get the rules of other tables by their names.
@@ -326,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn exclusion_follows_renames_and_copies_but_not_a_swap() {
+    fn exclusion_follows_renames_and_copies_but_not_a_cutover() {
         for (script, table, is_hidden) in [
             ("RENAME TABLE cards TO x", "x", true),
             ("ALTER TABLE cards RENAME y; RENAME TABLE y TO x", "x", true),
@@ -381,11 +394,11 @@ mod tests {
             ),
             ("CREATE TABLE x (id INT, item TEXT) SELECT", "x", false),
             ("RENAME TABLE cards TO named", "named", false),
-            ("RENAME TABLE orders TO x, tmp TO orders", "orders", false),
+            ("RENAME TABLE orders TO x, tmp TO orders", "orders", true),
             (
                 "RENAME TABLE orders TO x; RENAME TABLE tmp TO orders",
                 "orders",
-                false,
+                true,
             ),
             (
                 "DROP TABLE orders; RENAME TABLE _orders_new TO orders",
@@ -406,41 +419,49 @@ mod tests {
         let exchange = "ALTER TABLE orders EXCHANGE PARTITION p0 WITH TABLE cards";
         let made_like_it = "DROP TABLE cards; CREATE TABLE cards LIKE orders";
         let replace = "RENAME TABLE orders TO x, cards TO orders";
-        for (script, is_hidden) in [
-            (
-                "RENAME TABLE cards TO x, orders TO cards, x TO orders",
-                [true; 2],
-            ),
-            (&rollback, [true; 2]),
-            (
-                "RENAME TABLE cards TO y; RENAME TABLE orders TO x, y TO orders",
-                [true; 2],
-            ),
-            (exchange, [true; 2]),
-            (
-                "ALTER TABLE cards EXCHANGE PARTITION p0 WITH TABLE orders",
-                [true; 2],
-            ),
-            (replace, [true, false]),
-            (
-                "RENAME TABLE orders TO x; CREATE TABLE orders LIKE cards",
-                [true, false],
-            ),
-            (
-                "DROP TABLE cards; RENAME TABLE orders TO cards; RENAME TABLE cards TO orders",
-                [true, false],
-            ),
-            (
-                "DROP TABLE cards; RENAME TABLE orders TO cards; CREATE TABLE orders LIKE cards",
-                [false; 2],
-            ),
-            (&format!("{made_like_it}; {replace}"), [false; 2]),
-            (&format!("{made_like_it}; {exchange}"), [false; 2]),
+        for script in [
+            "RENAME TABLE cards TO x, orders TO cards, x TO orders",
+            &rollback,
+            "RENAME TABLE cards TO y; RENAME TABLE orders TO x, y TO orders",
+            exchange,
+            "ALTER TABLE cards EXCHANGE PARTITION p0 WITH TABLE orders",
+            replace,
+            "RENAME TABLE orders TO x; CREATE TABLE orders LIKE cards",
+            "DROP TABLE cards; RENAME TABLE orders TO cards; RENAME TABLE cards TO orders",
+            &format!("{made_like_it}; {replace}"),
+            &format!("{made_like_it}; {exchange}"),
         ] {
             let history = history_after(script);
-            let hides = |tables| !selection(tables, "", &history, u64::MAX).permits("d", "orders");
-            assert_eq!(["!d.cards", "!d.card*"].map(hides), is_hidden, "{script}");
+            for tables in ["!d.cards", "!d.card*"] {
+                let rules = selection(tables, "", &history, u64::MAX);
+                assert!(!rules.permits("d", "orders"), "{script}");
+                assert!(rules.displaced_by(&name("orders")).is_some(), "{script}");
+            }
+            let named = selection("d.*,d.orders,!d.cards", "", &history, u64::MAX);
+            assert!(named.permits("d", "orders"), "{script}");
         }
+    }
+
+    #[test]
+    fn copy_that_was_never_permitted_has_not_been_displaced() {
+        for script in [
+            "RENAME TABLE cards TO x",
+            "CREATE TABLE x LIKE cards; RENAME TABLE x TO y; CREATE TABLE x LIKE cards",
+            "CREATE TABLE x LIKE cards; ALTER TABLE cards EXCHANGE PARTITION p0 WITH TABLE x",
+        ] {
+            let rules = selection("!d.cards", "", &history_after(script), u64::MAX);
+            assert!(!rules.permits("d", "x"), "{script}");
+            assert_eq!(rules.displaced_by(&name("x")), None, "{script}");
+        }
+    }
+
+    #[test]
+    fn reused_name_of_a_column_that_is_hidden_now_was_not_always_visible() {
+        let history = history_after("ALTER TABLE cards CHANGE holder secret TEXT, ADD holder TEXT");
+        let rules = selection("", "d.cards.secret", &history, u64::MAX);
+        assert!(!rules.excludes_column("d", "cards", "holder"));
+        assert!(!rules.was_always_visible(&name("cards"), "holder"));
+        assert!(rules.was_always_visible(&name("cards"), "id"));
     }
 
     #[test]
