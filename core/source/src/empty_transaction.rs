@@ -11,6 +11,8 @@ use crate::{Failure, dump};
 #[derive(Debug)]
 pub struct EmptyTransactionReader {
     gtid: Gtid,
+    /// When the real transaction was committed, which may be empty too. It is 0 before MySQL 8.0.
+    committed_us: u64,
     inbound: Inbound,
     checksum: Checksum,
     /// The ID of the server that wrote the file. A replicated transaction keeps that of its origin.
@@ -24,9 +26,14 @@ impl EmptyTransactionReader {
         @source_binlog_checksum = @@GLOBAL.binlog_checksum";
 
     /// Returns a reader, and the command to send after [`SETUP`](Self::SETUP).
-    pub fn new(gtid: Gtid, executed: &GtidSet) -> (EmptyTransactionReader, Vec<u8>) {
+    pub fn new(
+        gtid: Gtid,
+        committed_us: u64,
+        executed: &GtidSet,
+    ) -> (EmptyTransactionReader, Vec<u8>) {
         let reader = EmptyTransactionReader {
             gtid,
+            committed_us,
             inbound: Inbound::new(PACKET_BYTES_MAX),
             checksum: Checksum::None,
             server_id: 0,
@@ -77,9 +84,12 @@ impl EmptyTransactionReader {
                 None
             }
             kind::GTID | kind::GTID_TAGGED => {
-                self.has_begun =
-                    GtidEvent::parse(event, self.checksum).ok()?.gtid == Some(self.gtid);
-                (self.has_begun && head.server_id != self.server_id).then_some(false)
+                let begun = GtidEvent::parse(event, self.checksum).ok()?;
+                self.has_begun = begun.gtid == Some(self.gtid);
+                // It may also have been committed on a third server, and replicated from there.
+                let is_replica_of_original = head.server_id != self.server_id
+                    && [0, begun.original_commit_timestamp].contains(&self.committed_us);
+                (self.has_begun && is_replica_of_original).then_some(false)
             }
             _ => None,
         })

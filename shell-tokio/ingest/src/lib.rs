@@ -24,7 +24,7 @@ use kingbus_platform::os::TcpStream;
 use kingbus_platform::secret::Keys;
 use kingbus_platform::tasks::child;
 use kingbus_platform::tls::Stream;
-use kingbus_source::{Failure, Input, Session, Settings};
+use kingbus_source::{EmptyTransactionReader, Failure, Input, Session, Settings};
 use kingbus_sql_client::logins::Logins;
 use kingbus_sql_client::{CONNECT_TIMEOUT, unencrypted};
 use kingbus_store::node::handle::NodeHandle;
@@ -164,11 +164,13 @@ impl Connector {
                 epoch,
                 definition,
                 gtid,
+                committed_us,
                 executed,
             } => {
                 let (identity, inbox) = (self.identity.clone(), self.inbox.clone());
                 self.checking = Some(child(self.node.tasks.track(async move {
-                    match is_empty_transaction(&identity, &definition, gtid, &executed).await {
+                    let reader = EmptyTransactionReader::new(gtid, committed_us, &executed);
+                    match is_empty_transaction(&identity, &definition, reader).await {
                         Ok(is_empty) => {
                             let _ = inbox
                                 .source(SourceInput::CheckedEmpty { epoch, is_empty })

@@ -5,7 +5,7 @@ use std::time::Duration;
 use kingbus_api::facts::SourceFacts;
 use kingbus_base::types::Epoch;
 use kingbus_binlog::Flavor;
-use kingbus_binlog::gtid::{Gtid, GtidSet, Uuid};
+use kingbus_binlog::gtid::{GtidSet, Uuid};
 use kingbus_log::state::catalog::{SemiSync, SourceDefinition};
 use kingbus_platform::os;
 use kingbus_platform::secret::Keys;
@@ -93,19 +93,17 @@ pub(crate) async fn fetch_header(
     fetched.map_err(|error| CloseReason::Lost(HeaderReader::failure(file, &error)))
 }
 
-/// Returns whether this GTID was committed on the source as an empty transaction.
+/// Returns whether the source has the reader's GTID as an empty transaction.
 pub(crate) async fn is_empty_transaction(
     identity: &Identity,
     source: &SourceDefinition,
-    gtid: Gtid,
-    executed: &GtidSet,
+    (mut reader, command): (EmptyTransactionReader, Vec<u8>),
 ) -> Result<bool, Failure> {
     let options = Options {
         timeout: Duration::from_millis(FIRST_EVENT_MS_MAX),
         ..Options::default()
     };
     let mut client = SqlClient::connect(source, &identity.keys, &identity.logins, options).await?;
-    let (mut reader, command) = EmptyTransactionReader::new(gtid, executed);
     client.rows(EmptyTransactionReader::SETUP).await?;
     client.send(&command).await?;
     loop {

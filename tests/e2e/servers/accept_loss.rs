@@ -386,6 +386,25 @@ fn slow_empty_transactions_before_the_promotion_are_recognized() {
 }
 
 #[test]
+fn slow_empty_transactions_from_a_third_server_are_recognized() {
+    let (mut set, operator, proxy) = beside_a_tool("accept-loss-third", Version::V8_4);
+    let missing = write_unreplicated(&set, &proxy);
+    set.servers[2].run(&["STOP REPLICA"]);
+    commit_by_hand(&set.servers[2], &missing);
+    set.servers[1].run(&["STOP REPLICA"]);
+    follow(&set.servers[1], &[set.servers[2].port()]);
+    wait_same_executed(&set.servers[2], &set.servers[1]);
+    kill_source(&mut set);
+    promote(&set.servers[1]);
+    set.servers[1].run(&["INSERT INTO shop.items VALUES (4, 'oats')"]);
+    set.wait_source(1);
+    set.wait_alert("promoted-too-early", "empty transaction");
+    operator
+        .run(&format!("source accept-loss {} --dry-run", set.address(1)))
+        .expect(0, "shop.items: 2 inserted");
+}
+
+#[test]
 fn slow_empty_transactions_at_the_sources_address_need_a_decision() {
     for is_harmless in [false, true] {
         let layout = Layout {

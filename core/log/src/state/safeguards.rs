@@ -56,8 +56,8 @@ pub struct Safeguards {
     /// The stored transactions that each server was missing when another tool promoted it. Having their GTIDs
     /// later does not prove that it has their rows.
     pub promoted_without: BTreeMap<Server, GtidSet>,
-    /// The former source's last transaction, until the leader has read the source's copy of it.
-    pub unchecked_gtid: Option<Gtid>,
+    /// The former source's last transaction, with its commit time, until the leader has read the source's copy.
+    pub unchecked_gtid: Option<(Gtid, u64)>,
     /// `None` if the source has no scheduled events, or too many.
     pub source_events: Option<SourceEvents>,
     pub abandonments: Vec<Abandonment>,
@@ -240,7 +240,8 @@ impl Applied {
             || safeguards.differing_tables.contains_key(&source)
             || self.abandoned().gtids.contains(&last.gtid);
         let is_wanted = !is_known && !self.catalog.flavor().is_mariadb();
-        self.catalog.safeguards.unchecked_gtid = is_wanted.then_some(last.gtid);
+        self.catalog.safeguards.unchecked_gtid =
+            is_wanted.then_some((last.gtid, last.committed_us));
     }
 
     /// Whether [`SafeguardChange::Identified`] would change anything.

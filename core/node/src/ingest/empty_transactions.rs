@@ -14,7 +14,8 @@ use crate::io::{Effect, SourceEffect};
 impl IngestHandler<'_> {
     pub(super) fn check_empty_if_due(&mut self, facts: &SourceFacts) {
         let (catalog, now) = (&self.node.applied.catalog, self.node.now);
-        let (Some(gtid), Some(definition)) = (catalog.safeguards.unchecked_gtid, &catalog.source)
+        let (Some((gtid, committed_us)), Some(definition)) =
+            (catalog.safeguards.unchecked_gtid, &catalog.source)
         else {
             return;
         };
@@ -26,6 +27,7 @@ impl IngestHandler<'_> {
             epoch: self.ingest.epoch,
             definition: definition.clone(),
             gtid,
+            committed_us,
             executed: facts.executed.clone(),
         }));
     }
@@ -33,7 +35,7 @@ impl IngestHandler<'_> {
     /// If the proposal is dropped, the check is repeated.
     pub(super) fn checked_empty(&mut self, is_empty: bool) {
         let catalog = &self.node.applied.catalog;
-        let (Some(gtid), Some(source)) = (catalog.safeguards.unchecked_gtid, &catalog.source)
+        let (Some((gtid, _)), Some(source)) = (catalog.safeguards.unchecked_gtid, &catalog.source)
         else {
             return;
         };

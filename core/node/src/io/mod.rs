@@ -170,6 +170,8 @@ pub enum SourceEffect {
         epoch: Epoch,
         definition: SourceDefinition,
         gtid: Gtid,
+        /// When the stored transaction was committed, or 0 before MySQL 8.0.
+        committed_us: u64,
         /// The source's GTIDs.
         executed: GtidSet,
     },

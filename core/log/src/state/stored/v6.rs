@@ -53,7 +53,7 @@ enum Field {
     PromotedWithout(BTreeMap<Server, GtidSet>),
     SourceEvents(SourceEvents),
     Abandonments(Vec<Abandonment>),
-    UncheckedGtid(Gtid),
+    UncheckedGtid((Gtid, u64)),
     /// In the order of each sink's topics.
     SinkTopicEnds(BTreeMap<String, Vec<u64>>),
 }
