@@ -9,7 +9,8 @@ use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::failover_state::{CANDIDATES_MAX, Server};
 use kingbus_log::state::verification::ChannelCa;
 use kingbus_mysql::{
-    Action, ChangeError, LOCK_WAIT_TIMEOUT, Lock, Observation, Subject, Unobserved, VisitResult,
+    Action, ChangeError, LOCK_WAIT_TIMEOUT, Lock, Observation, Slice, Subject, Unobserved,
+    VisitResult,
 };
 use serde::Serialize;
 
@@ -101,7 +102,7 @@ pub(crate) struct Running {
     pub(crate) at: Tick,
     /// Empty if the task only observes.
     pub(crate) actions: Vec<Action>,
-    pub(crate) lists_tables: bool,
+    pub(crate) tables: Option<Slice>,
 }
 
 impl Watch {

@@ -2,7 +2,7 @@
 //!
 //! The servers are listed at different times while DDL runs. A name is therefore expected on a candidate only
 //! once that has applied what the source had when the name first appeared, and it must be absent in several
-//! rounds in a row.
+//! rounds in a row. If there are too many names for one round, each takes the next [`Slice`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,9 +10,10 @@ use std::sync::Arc;
 use kingbus_base::types::Tick;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::failover_state::Server;
-use kingbus_mysql::{ObjectName, Observation, Privilege, Subject, printable};
+use kingbus_mysql::{ObjectName, Observation, Privilege, Slice, Subject, printable};
 use serde::Serialize;
 
+use crate::servers::Watch;
 use crate::topology::Topology;
 use crate::view::View;
 
@@ -33,6 +34,9 @@ const ABSENT_MAX: usize = 5;
 #[derive(Debug, Serialize)]
 pub(crate) struct Listing {
     pub(crate) at: Tick,
+    pub(crate) slice: Slice,
+    /// Whether the slice has too many names.
+    is_cut: bool,
     /// Each name, with `executed` of the round since which it has existed. `None` if they could not be
     /// listed.
     names: Option<BTreeMap<ObjectName, Arc<GtidSet>>>,
@@ -43,6 +47,8 @@ pub(crate) struct Listing {
 impl Listing {
     pub(crate) fn new(
         at: Tick,
+        slice: Slice,
+        is_cut: bool,
         names: Option<BTreeSet<ObjectName>>,
         executed: GtidSet,
         previous: Option<&Listing>,
@@ -54,6 +60,8 @@ impl Listing {
         };
         Listing {
             at,
+            slice,
+            is_cut,
             names: names.map(|names| names.into_iter().map(with_gtids).collect()),
             executed,
         }
@@ -69,6 +77,10 @@ pub(crate) struct Comparison {
     absent: BTreeMap<ObjectName, u8>,
     /// An absent name that the candidate's lag may explain.
     pub(crate) awaited: Option<ObjectName>,
+    /// The slice of that listing.
+    slice: Slice,
+    /// In how many rounds nothing was absent.
+    complete_rounds: u32,
     /// The missing names, once a round has been conclusive.
     verdict: Option<Vec<String>>,
 }
@@ -84,6 +96,14 @@ impl Comparison {
     ) {
         let is_new_round = self.round.replace(source.at) != Some(source.at);
         self.awaited = None;
+        // The slice has moved on while the server was unreachable, so the stored verdict has to stand.
+        if std::mem::replace(&mut self.slice, source.slice) != source.slice
+            && !self.absent.is_empty()
+        {
+            self.absent.clear();
+            self.verdict = None;
+            self.complete_rounds = 0;
+        }
         let listed = seen.and_then(|seen| Some((seen, seen.objects.as_ref()?)));
         let (Some((seen, names)), Some(expected)) = (listed, &source.names) else {
             self.absent.retain(|_, rounds| *rounds == ROUNDS);
@@ -114,9 +134,19 @@ impl Comparison {
         let missing: Vec<String> = confirmed
             .map(|(name, _)| printable(&name.to_string()))
             .collect();
-        if !missing.is_empty() || self.absent.is_empty() && self.awaited.is_none() {
+        let is_complete = self.is_settled();
+        if is_complete && is_new_round && !source.is_cut {
+            self.complete_rounds = self.complete_rounds.saturating_add(1);
+        }
+        // An earlier leader may have found a name in any slice.
+        let has_seen_all = self.verdict.is_some() || self.complete_rounds >= source.slice.count();
+        if !missing.is_empty() || is_complete && has_seen_all {
             self.verdict = Some(missing);
         }
+    }
+
+    fn is_settled(&self) -> bool {
+        self.absent.is_empty() && self.awaited.is_none()
     }
 
     fn is_inconclusive(&self) -> bool {
@@ -178,6 +208,27 @@ impl Topology<'_> {
             tables.round == Some(listing.at) && (tables.is_inconclusive() || needs_recheck)
         });
         is_awaited || age_ms >= INTERVAL_MS || Some(listing.at) < requested_at
+    }
+
+    /// Returns the names that a server lists next. A slice in which something is absent is repeated.
+    pub(crate) fn next_slice(&self, server: &Server) -> Slice {
+        let Some(listing) = self.source_listing() else {
+            return Slice::default();
+        };
+        if !self.view.is_source(server) {
+            return listing.slice;
+        }
+        if let Some(half) = listing.slice.halved().filter(|_| listing.is_cut) {
+            return half;
+        }
+        let is_open = |(other, watch): (&Server, &Watch)| {
+            self.current(other).is_some() && !watch.tables.is_settled()
+        };
+        if self.others().any(is_open) {
+            listing.slice
+        } else {
+            listing.slice.next()
+        }
     }
 
     /// Whether it is still open if a candidate has the source's tables.

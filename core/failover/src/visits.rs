@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use kingbus_log::state::failover_state::Server;
-use kingbus_mysql::{Observation, VisitResult};
+use kingbus_mysql::{Observation, Slice, Subject, VisitResult};
 
 use crate::integrity::Mismatch;
 use crate::reconciler::{Output, Reconciler};
@@ -27,8 +27,8 @@ impl Reconciler {
         } else if let Ok(seen) = &result.observed {
             self.note_reset(view, &server, seen);
         }
-        if running.lists_tables {
-            self.note_tables(view, &server, result.observed.as_ref().ok());
+        if let Some(slice) = running.tables {
+            self.note_tables(view, slice, &server, result.observed.as_ref().ok());
         }
         let asked_at = running.at;
         let watch = self.watch_mut(&server);
@@ -78,7 +78,13 @@ impl Reconciler {
         }
     }
 
-    fn note_tables(&mut self, view: &View<'_>, server: &Server, seen: Option<&Observation>) {
+    fn note_tables(
+        &mut self,
+        view: &View<'_>,
+        slice: Slice,
+        server: &Server,
+        seen: Option<&Observation>,
+    ) {
         let listing = self.topology(view).source_listing().cloned();
         let watch = self.watch_mut(server);
         if view.is_source(server) {
@@ -88,15 +94,22 @@ impl Reconciler {
             } else {
                 Some(BTreeSet::new())
             };
+            let is_cut = seen.is_some_and(|seen| {
+                seen.objects.is_some() && seen.unchecked.contains_key(&Subject::Tables)
+            });
             watch.tables = Default::default();
             let executed = seen.map(|seen| seen.executed.clone()).unwrap_or_default();
             watch.listing = Some(Arc::new(Listing::new(
                 view.now,
+                slice,
+                is_cut,
                 names,
                 executed,
                 listing.as_deref(),
             )));
-        } else if let (Some(listing), Some(before)) = (listing, &watch.seen) {
+        } else if let (Some(listing), Some(before)) = (listing, &watch.seen)
+            && listing.slice == slice
+        {
             watch.listing = None;
             watch.tables.record(&listing, &before.executed, seen);
         }

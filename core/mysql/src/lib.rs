@@ -10,6 +10,7 @@ mod conversation;
 mod events;
 mod gtid_wait;
 mod inexact;
+mod objects;
 mod observation;
 mod password_expiry;
 mod privileges;
@@ -23,6 +24,7 @@ pub use conversation::{Change, ChangeError, Conversation, Next, Unobserved, Visi
 pub use events::{EVENTS_MAX, Event, EventStatus, Events};
 pub use gtid_wait::GtidWait;
 pub use inexact::{InexactColumn, Inexactness, has_empty_member};
+pub use objects::Slice;
 pub use observation::{
     CATCH_UP_CHANNEL, ENABLED, REPLICA_ENABLED, TIMEOUT, WAIT_NO_REPLICA, WAIT_POINT,
 };

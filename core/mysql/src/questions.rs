@@ -7,12 +7,12 @@ use kingbus_source::Reply;
 use serde::Serialize;
 
 use crate::events::{ALL_EVENTS, EVENTS_MAX, Events};
+use crate::objects::{OBJECTS_MAX, Slice};
 use crate::observation::{Channel, Group, Lock, Observation, Subject};
 use crate::privileges::{Privilege, parse_grant};
 use crate::rows::{
     channel, login, modern, named, object_name, open_writes, options, pairs, session,
 };
-use crate::session::is_user_database;
 use crate::{LOCK_WAIT_TIMEOUT, password_expiry, printable};
 
 /// The user-level lock that a session holds for as long as it may change the server.
@@ -89,8 +89,6 @@ const ENABLED_EVENTS: &str = "SELECT CONCAT(EVENT_SCHEMA, '.', EVENT_NAME) FROM 
 const EVENTS: &str = "SELECT CONCAT(EVENT_SCHEMA, '.', EVENT_NAME) FROM information_schema.events \
     WHERE STATUS IN ('SLAVESIDE_DISABLED', 'REPLICA_SIDE_DISABLED') LIMIT 5";
 
-const OBJECTS_MAX: usize = 20_000;
-
 pub const SESSIONS_MAX: usize = 200;
 
 /// Killed sessions sort last, so a result without live sessions proves that there are none.
@@ -131,7 +129,7 @@ pub struct Details {
     /// Whether the server still answers, if the logins to it are paused.
     pub liveness: bool,
     /// The names of the databases and tables.
-    pub tables: bool,
+    pub tables: Option<Slice>,
     /// All scheduled events.
     pub events: bool,
 }
@@ -282,9 +280,7 @@ impl Question {
             Question::Channels => return Some(format!("SHOW {} STATUS", seen.dialect().replica())),
             Question::Gtids => "SELECT @@GLOBAL.gtid_executed, @@GLOBAL.gtid_purged",
             Question::Tables => {
-                return details
-                    .tables
-                    .then(|| format!("{} LIMIT {OBJECTS_MAX}", objects_query()));
+                return Some(format!("{} LIMIT {OBJECTS_MAX}", details.tables?.query()));
             }
             Question::AllEvents => {
                 return details
@@ -499,8 +495,9 @@ impl Question {
             Question::Tables => {
                 seen.objects = rows.iter().map(|row| object_name(row)).collect();
                 if rows.len() >= OBJECTS_MAX {
-                    let error =
-                        format!("there are {OBJECTS_MAX} or more, so only databases are compared");
+                    let error = format!(
+                        "a list of them has {OBJECTS_MAX} or more, so only databases are compared"
+                    );
                     seen.unchecked.insert(Subject::Tables, error);
                 }
             }
@@ -537,18 +534,6 @@ impl Question {
         }
         Some(())
     }
-}
-
-/// Lists the users' databases, and then their tables. Reading only names opens no table. A name that starts
-/// with `#` is a stray directory or belongs to a running `ALTER TABLE`.
-pub(crate) fn objects_query() -> String {
-    format!(
-        "SELECT SCHEMA_NAME, '' FROM information_schema.schemata WHERE SCHEMA_NAME NOT LIKE '#%' AND {} \
-         UNION ALL SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.tables \
-         WHERE TABLE_NAME NOT LIKE '#%' AND {}",
-        is_user_database("SCHEMA_NAME"),
-        is_user_database("TABLE_SCHEMA")
-    )
 }
 
 fn identity(variable: &str) -> String {

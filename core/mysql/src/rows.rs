@@ -143,7 +143,7 @@ pub(crate) fn login(statement: &str, seen: &Observation) -> Login {
     }
 }
 
-/// Parses a row of [`objects_query`](crate::questions::objects_query).
+/// Parses a row of `Slice::query`.
 pub(crate) fn object_name(row: &[String]) -> Option<ObjectName> {
     let [database, table] = row else {
         return None;

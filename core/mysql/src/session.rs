@@ -9,8 +9,9 @@ use kingbus_source::{Release, Reply};
 
 use crate::action;
 use crate::events::{ALL_EVENTS, Events};
+use crate::objects::Slice;
 use crate::observation::{ObjectName, Observation};
-use crate::questions::{Details, Question, objects_query};
+use crate::questions::{Details, Question};
 use crate::rows::object_name;
 use crate::{printable, without_literals};
 
@@ -177,7 +178,7 @@ impl Session<'_> {
 
     /// Lists the databases and tables. Unlike a node, a command can afford any number of them.
     pub fn objects(&mut self) -> Result<BTreeSet<ObjectName>, SessionError> {
-        let rows = self.rows(&objects_query())?;
+        let rows = self.rows(&Slice::default().query())?;
         Ok(rows.iter().filter_map(|row| object_name(row)).collect())
     }
 

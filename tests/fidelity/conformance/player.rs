@@ -230,7 +230,7 @@ impl<S: Subject> Player<S> {
             change,
             details: Details {
                 liveness: false,
-                tables: true,
+                tables: Some(kingbus_mysql::Slice::default()),
                 events: true,
                 sessions: true,
                 misdated: true,

@@ -347,7 +347,7 @@ impl<'a> Planner<'a> {
 
     fn visit(&mut self, server: &Server, change: Option<Change>) {
         let mut details = self.details(server);
-        details.tables &= change.is_none();
+        details.tables.take_if(|_| change.is_some());
         let (Some(definition), Some(watch)) = (
             self.view.definition(server),
             self.state.servers.get_mut(server),
@@ -363,7 +363,7 @@ impl<'a> Planner<'a> {
         watch.running = Some(Running {
             number,
             at: self.view.now,
-            lists_tables: details.tables,
+            tables: details.tables,
             actions: change
                 .iter()
                 .flat_map(|change| change.actions.clone())

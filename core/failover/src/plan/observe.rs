@@ -202,7 +202,7 @@ impl Planner<'_> {
             liveness: self.is_alert() && (is_source || is_leaving),
             misdated: self.watch(server).is_some_and(|watch| !watch.is_redated),
             follows_upgrade: self.state.follows_upgrade,
-            tables: self.needs_tables(server),
+            tables: (self.needs_tables(server)).then(|| self.topology().next_slice(server)),
             events: is_source && !self.view.is_changing_source(),
         }
     }

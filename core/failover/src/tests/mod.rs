@@ -152,12 +152,13 @@ impl Fixture {
             .observed
             .as_ref()
             .is_ok_and(|seen| seen.objects.is_some());
+        let tables = lists_tables.then(|| self.reconciler.topology(&view).next_slice(&db(id)));
         let watch = self.reconciler.servers.entry(db(id)).or_default();
         watch.running = Some(Running {
             number: 0,
             at: view.now,
             actions: Vec::new(),
-            lists_tables,
+            tables,
         });
         self.reconciler.visited(&view, 0, result);
         self.reconciler.lead(&view);
@@ -251,6 +252,39 @@ fn list_that_is_cut_short_shows_only_missing_databases() {
             expected
         );
     }
+}
+
+#[test]
+fn many_tables_are_compared_in_slices() {
+    let table = ObjectName {
+        database: "a".to_owned(),
+        table: Some("t".to_owned()),
+    };
+    let mut set = Fixture::new();
+    let mut slices = Vec::new();
+    for _ in 0..9 {
+        let stored = set.node.applied.executed.clone();
+        let slice = set.reconciler.topology(&set.node.view()).next_slice(&db(1));
+        slices.push(slice);
+        set.see(1, |seen| {
+            promote(seen);
+            seen.executed = stored;
+            let has_table = slice.count() == 4 && slice.next() == slices[2];
+            seen.objects = Some(has_table.then(|| table.clone()).into_iter().collect());
+            let too_many = (slice.count() < 4).then(|| (Subject::Tables, "too many".to_owned()));
+            seen.unchecked = too_many.into_iter().collect();
+        });
+        set.see(2, |seen| {
+            seen.privileges = ["REFERENCES".to_owned()].into();
+            seen.objects = Some([].into());
+        });
+    }
+    assert_eq!(slices[5..], [slices[2].next().next().next(); 4]);
+    let view = set.node.view();
+    assert_eq!(
+        set.reconciler.topology(&view).missing_tables(&db(2)),
+        ["a.t"]
+    );
 }
 
 fn detach(seen: &mut Observation) {
