@@ -275,10 +275,11 @@ fn check_tokens(stage: &mut Stage, column: &str) {
     let text = std::fs::read_to_string(node.config()).expect("a configuration");
     std::fs::write(node.config(), text.replace("[admin]", &readers)).expect("written");
     node.process().hang_up();
+    let admin = node.admin();
     let read = |token: &str, start: &str| {
         let request = format!("GET /v1/changes?{start}&until=latest");
         let header = format!("Authorization: Bearer {token}");
-        http::request_with(node.admin(), &request, &[&header], "").expect("an answer")
+        http::request_with(admin, &request, &[&header], "").expect("an answer")
     };
     wait::until("the token with a typo is refused", || {
         let response = read("typo", "after=latest");
@@ -300,6 +301,18 @@ fn check_tokens(stage: &mut Stage, column: &str) {
             "{token}: {lines}"
         );
     }
+    run_script(
+        stage,
+        "CREATE TABLE open (id INT PRIMARY KEY); \
+         RENAME TABLE open TO closed, vault TO open; INSERT INTO open VALUES (2, 'locked')",
+    );
+    stage.cluster.wait_executed(&stage.source.executed());
+    let lines = read("first", "after=earliest").body;
+    assert!(
+        lines.contains("d.open may have the rows of d.vault"),
+        "{lines}"
+    );
+    assert!(!lines.contains("locked"), "{lines}");
 }
 
 #[test]
