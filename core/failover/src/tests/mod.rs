@@ -222,7 +222,7 @@ fn compare(set: &mut Fixture, privilege: &str, rounds: &[bool]) {
 }
 
 #[test]
-fn list_that_is_cut_short_shows_only_missing_databases() {
+fn candidates_list_that_is_cut_short_shows_only_missing_databases() {
     let name = |database: &str, table: Option<&str>| ObjectName {
         database: database.to_owned(),
         table: table.map(str::to_owned),
@@ -238,7 +238,6 @@ fn list_that_is_cut_short_shows_only_missing_databases() {
                 promote(seen);
                 seen.executed = stored;
                 seen.objects = Some(source.clone().into());
-                seen.unchecked = [too_many.clone()].into();
             });
             set.see(2, |seen| {
                 seen.privileges = ["REFERENCES".to_owned()].into();

@@ -56,7 +56,7 @@ pub struct Safeguards {
     /// The stored transactions that each server was missing when another tool promoted it. Having their GTIDs
     /// later does not prove that it has their rows.
     pub promoted_without: BTreeMap<Server, GtidSet>,
-    /// The former source's last transaction, with its commit time, until the leader has read the source's copy.
+    /// The former source's last transaction and its commit time, until the new source's copy has been read.
     pub unchecked_gtid: Option<(Gtid, u64)>,
     /// `None` if the source has no scheduled events, or too many.
     pub source_events: Option<SourceEvents>,
