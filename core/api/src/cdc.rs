@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::sink_tables::SinkTable;
+use crate::status::json_only;
 use crate::string_enum::string_enum;
 
 /// The MySQL server from which snapshots and passed-through statements read.
@@ -85,7 +86,8 @@ pub struct SinkReport {
     pub error: Option<String>,
     /// The latest reason why the destination's copy may differ from the source.
     pub warning: Option<String>,
-    /// Age of the oldest unacknowledged transaction, in milliseconds.
+    /// Age of the oldest unacknowledged transaction, in milliseconds. While the source is paused or
+    /// unreachable, it is at least the time since the cluster last had all of its transactions.
     pub lag_ms: u64,
     /// Acknowledged records.
     pub records: u64,
@@ -95,6 +97,26 @@ pub struct SinkReport {
     pub errors: u64,
     /// Records that went to the dead-letter topic.
     pub dead_letters: u64,
+    /// Whether it repairs all stale tables by itself, and on time. Only the leader knows that.
+    #[serde(default, with = "json_only")]
+    #[cfg_attr(feature = "schema", schemars(with = "bool"))]
+    pub is_repairing: bool,
+    /// The results of its scheduled verifications. Only the leader has them.
+    #[serde(default, with = "json_only")]
+    #[cfg_attr(feature = "schema", schemars(with = "Verifications"))]
+    pub verifications: Verifications,
+}
+
+/// How many comparisons of a table with its topic have had each result.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Verifications {
+    /// The topic had exactly the table's rows.
+    pub equal: u64,
+    /// It differed, so the table became stale.
+    pub different: u64,
+    /// The comparison failed, or proved nothing.
+    pub not_checked: u64,
 }
 
 /// What a background task of the leader reports.

@@ -28,8 +28,7 @@ impl Completeness {
         };
         let source = leaders_view(status);
         let staleness_ms = source
-            .and_then(|(source, age_ms)| Some(source.confirmed_ms?.saturating_add(age_ms)))
-            .map(|ms| ms.saturating_add(COMMIT_MS_MAX));
+            .and_then(|(source, age_ms)| Some(source.complete_ago_ms()?.saturating_add(age_ms)));
         if staleness_ms.is_some_and(|ms| ms <= ago_ms) {
             return Completeness::Complete;
         }
@@ -51,6 +50,19 @@ impl Completeness {
             ) => "the cluster is not connected to the source",
         };
         Completeness::Unknown(reason.to_owned())
+    }
+}
+
+impl SourceStatus {
+    /// Returns how long ago the source had committed nothing that the cluster is missing, if that is known.
+    pub fn complete_ago_ms(&self) -> Option<u64> {
+        Some(self.confirmed_ms?.saturating_add(COMMIT_MS_MAX))
+    }
+
+    /// Whether new transactions arrive, and no more than a few seconds late.
+    pub fn is_current(&self) -> bool {
+        self.state == SourceState::Streaming
+            && self.complete_ago_ms().max(self.behind_ms) <= Some(STALENESS_MS_MAX)
     }
 }
 

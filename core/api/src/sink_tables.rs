@@ -62,8 +62,9 @@ string_enum! {
         LeftoverRows = "leftover-rows",
         TopicChanged = "topic-changed",
         Requested = "requested",
-        /// From cluster version 7 on.
+        /// This and the following ones are from cluster version 7 on.
         Unlogged = "unlogged",
+        Differs = "differs",
     }
 }
 
@@ -212,6 +213,7 @@ impl StaleReason {
             StaleReason::Unlogged => {
                 "the source has left it out of the binlog (binlog-do-db or binlog-ignore-db)"
             }
+            StaleReason::Differs => "a verification has found that its topic differs",
             StaleReason::Unknown => "of a reason that this version does not know",
         }
     }

@@ -85,8 +85,8 @@ impl Converter {
             Part::Key => &record.key[..],
             Part::Value => &record.value[..],
         };
-        if message.is_empty() || record.route.is_dead_letter || record.kind == RecordKind::Leftover
-        {
+        let is_encoded = matches!(record.kind, RecordKind::Leftover | RecordKind::Status);
+        if message.is_empty() || record.route.is_dead_letter || is_encoded {
             return Ok(Converted::Unchanged);
         }
         if let (Part::Value, Some(schema)) = (part, &record.avro_schema) {

@@ -59,6 +59,7 @@ pub(crate) fn record(value: impl Into<Vec<u8>>) -> Record {
             table: Arc::new(("d".into(), "a/b".into())),
             partition: Partition::ByKey,
             is_dead_letter: false,
+            rejection: None,
         }),
         kind: RecordKind::Upsert,
         scn: Scn(1),

@@ -23,6 +23,8 @@ pub enum Encoding {
     DebeziumRecord,
     /// The same, except that a row's value is an Avro datum. It needs Debezium's exact schemas.
     Avro,
+    /// An insert has some [values](crate::ColumnValue) and no key. Any other row is an empty `Delete`.
+    Columns,
 }
 
 #[derive(Clone, Debug)]

@@ -16,6 +16,7 @@
 
 mod catch_up;
 mod column_rules;
+mod column_values;
 mod connect;
 pub mod coverage;
 mod described_column;
@@ -34,6 +35,7 @@ pub mod table_cache;
 
 pub use catch_up::CatchUp;
 pub use column_rules::ColumnRules;
+pub use column_values::ColumnValue;
 pub use connect::{ConnectSchemas, connect_schemas};
 pub use error::{TableError, Unreadable};
 pub use options::StreamOptions;

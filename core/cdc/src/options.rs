@@ -67,6 +67,8 @@ pub struct StreamOptions {
     pub scan: Option<Arc<dyn NewScanner>>,
     /// Set for a sink, which [turns the output into events](crate::Changes::events).
     pub events: Option<Encoding>,
+    /// The columns of [`Encoding::Columns`].
+    pub columns: Vec<String>,
     /// Whether the sink has passed row changes while no foreign keys were known.
     pub misses_cascades: bool,
     /// Whether the cutover of an online schema change makes a table stale only if its `ALTER` would.

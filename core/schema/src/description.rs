@@ -28,9 +28,16 @@ impl History {
         })
     }
 
-    /// Whether it is unknown what columns a table has, or whether it exists.
-    pub(crate) fn is_unknown(&self, name: &Name) -> bool {
-        self.now(name) == State::Unknown
+    /// Whether a table is known to have a key that identifies its selected rows, or not to exist.
+    pub fn has_key_or_is_gone(&self, name: &Name, selection: &Selection) -> bool {
+        let identifies = |column: &String| selection.treatment(name, column).identifies_rows();
+        match self.now(name) {
+            State::Absent => true,
+            State::Unknown | State::Presumed(..) => false,
+            State::Known(known) => {
+                (known.key_names()).is_some_and(|key| !key.is_empty() && key.iter().all(identifies))
+            }
+        }
     }
 
     /// Whether a listed table may have had this column, among those whose present or former name `matches`.

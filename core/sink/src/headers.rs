@@ -46,13 +46,15 @@ impl Headers {
         let shared = self.shared.entry(rules_fingerprint).or_insert_with(|| {
             let sink = self
                 .sink_id
-                .map(|id| (SINK_HEADER, sink_header(id, rules_fingerprint)));
+                .map(|id| (SINK_HEADER.into(), sink_header(id, rules_fingerprint)));
             self.context.iter().cloned().chain(sink).collect()
         });
         if own.is_empty() {
             return (!shared.is_empty()).then(|| shared.clone());
         }
-        let own = own.into_iter().map(|(name, value)| (name, value.into()));
+        let own = own
+            .into_iter()
+            .map(|(name, value)| (name.into(), value.into()));
         Some(own.chain(shared.iter().cloned()).collect())
     }
 }
@@ -64,7 +66,7 @@ fn context_headers(config: &Config, position: &StreamPosition) -> Vec<Header> {
     }
     let run = u128::from(Fingerprint::of(&config.name)) << 64 | u128::from(position.scn.0);
     let name = config.stream.server_name().to_owned();
-    vec![
+    let headers = [
         ("__debezium.context.connectorLogicalName", name.into()),
         ("__debezium.context.taskId", "0".into()),
         ("__debezium.context.connectorName", "mysql".into()),
@@ -72,5 +74,6 @@ fn context_headers(config: &Config, position: &StreamPosition) -> Vec<Header> {
             "__debezium.context.runId",
             Uuid(run.to_be_bytes()).to_string().into(),
         ),
-    ]
+    ];
+    Vec::from(headers.map(|(name, value)| (name.into(), value)))
 }

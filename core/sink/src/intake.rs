@@ -15,6 +15,7 @@ use kingbus_schema::Name;
 
 use crate::comparison::{Leftover, Swept};
 use crate::headers::Headers;
+use crate::outbox::EventRouter;
 use crate::queue::{Advance, Queue};
 use crate::reads::Reads;
 use crate::worker::{Assignment, End};
@@ -29,6 +30,7 @@ pub(crate) struct Intake {
     reads: Reads,
     routes: BTreeMap<Arc<Name>, Arc<Route>>,
     headers: Headers,
+    events: EventRouter,
     /// The topics that have rejected a row without a key, since a table was last read.
     compacted: BTreeSet<String>,
     /// The position after all records so far.
@@ -54,6 +56,7 @@ impl Intake {
         let position = &claimed.position;
         Intake {
             headers: Headers::new(&config, claimed),
+            events: EventRouter::default(),
             is_at_boundary: position.lines == 0,
             progress: None,
             is_paused: false,
@@ -204,6 +207,20 @@ impl Intake {
         });
     }
 
+    pub(crate) fn is_at_boundary(&self) -> bool {
+        self.is_at_boundary
+    }
+
+    /// Adds a record that is not from the stream.
+    pub(crate) fn insert(&mut self, record: Record, queue: &mut Queue) {
+        assert!(self.is_at_boundary);
+        self.push(record, queue);
+        queue.push_advance(Advance {
+            is_boundary: true,
+            ..self.advance(Vec::new())
+        });
+    }
+
     /// Leaves out a topic's rows without a key, so that the other tables are still delivered.
     pub(crate) fn withhold_keyless(&mut self, topic: String, queue: &mut Queue) {
         let rules = &self.config.policy.on_stale;
@@ -264,11 +281,7 @@ impl Intake {
                 avro_schema: None,
                 headers: self.headers.of_record(Vec::new(), None),
             };
-            self.push(record, queue);
-            queue.push_advance(Advance {
-                is_boundary: true,
-                ..self.advance(Vec::new())
-            });
+            self.insert(record, queue);
         }
         self.reads.read_back.await_records(queue);
     }
@@ -304,7 +317,11 @@ impl Intake {
             );
         }
         let is_unwanted = kind == ChangeKind::Notice && !self.config.policy.sends_ddl;
-        if !is_withheld && !is_unwanted {
+        if self.config.outbox.is_some() {
+            if kind == ChangeKind::Upsert && !is_withheld {
+                queue.push(self.events.record(change, &self.config, stored));
+            }
+        } else if !is_withheld && !is_unwanted {
             self.push_records(change, queue);
         }
         if kind != ChangeKind::Read {

@@ -22,6 +22,7 @@ mod intake;
 pub mod kafka;
 mod lease;
 pub mod needs;
+mod outbox;
 mod position_record;
 mod queue;
 mod read_back;
@@ -30,16 +31,19 @@ mod record;
 mod repairs;
 pub mod requests;
 pub mod risks;
+mod status_records;
 pub mod tables;
 mod topic_watch;
 pub mod unlogged;
 pub mod verification;
+pub mod verification_schedule;
 pub mod worker;
 
 pub use batch::{Batch, Failure, Outcome};
 pub use config::{
-    AvroNames, Config, Guarantee, OnReject, OnStale, Policy, ProducerConfig, Properties,
-    StaleRules, TopicRole, Topics, check_name, declare_tables, initialize, merge, without_secrets,
+    AvroNames, Config, Guarantee, OnReject, OnStale, Outbox, Policy, ProducerConfig, Properties,
+    StaleRules, TopicRole, Topics, check_name, declare_tables, initialize, initialize_copy, merge,
+    without_secrets,
 };
 pub use lease::{LEASE_MS, TRANSIT_MS_MAX};
 pub use record::{Header, Partition, Record, RecordKind, Route};

@@ -11,6 +11,8 @@ use crate::{Config, Guarantee, Properties, TopicRole};
 
 /// Stands for the tables that do not exist yet.
 const EXAMPLE_TABLE: &str = "new_table";
+/// Stands for a column in the topic of an outbox.
+const EXAMPLE_VALUE: &str = "example";
 
 #[derive(Clone)]
 pub struct Needs {
@@ -70,6 +72,10 @@ impl TopicNeed {
                 Verdict::Failed,
                 "is compacted, so it rejects rows without a key. Set its cleanup.policy to delete",
             ),
+            TopicRole::Table if compacts && config.outbox.is_some() => (
+                Verdict::Failed,
+                "is compacted, so it loses events. Set its cleanup.policy to delete",
+            ),
             TopicRole::Ddl | TopicRole::DeadLetters if compacts => (
                 Verdict::Warning,
                 "is compacted, so it loses records. Use a topic with cleanup.policy=delete",
@@ -100,8 +106,19 @@ fn topics(config: &Config, stored: &Assignment, tables: &[KnownTable]) -> Vec<To
     if config.policy.sends_ddl {
         all.push(need(&topics.ddl, TopicRole::Ddl));
     }
+    if config.policy.has_status_records {
+        all.push(need(&topics.status, TopicRole::Ddl));
+    }
     if let Some(name) = &config.settings.dead_letter_topic {
         all.push(need(name, TopicRole::DeadLetters));
+    }
+    if let Some(outbox) = &config.outbox {
+        let name = outbox.topic_parts.join(EXAMPLE_VALUE);
+        all.push(TopicNeed {
+            is_example: outbox.topic_parts.len() > 1,
+            ..need(&name, TopicRole::Table)
+        });
+        return all;
     }
 
     let mut of_tables = BTreeMap::new();

@@ -1,5 +1,6 @@
 //! Defines the records of a sink, and where they go.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -36,7 +37,7 @@ pub struct Record {
     pub headers: Option<Arc<[Header]>>,
 }
 
-pub type Header = (&'static str, Bytes);
+pub type Header = (Cow<'static, str>, Bytes);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RecordKind {
@@ -48,6 +49,8 @@ pub enum RecordKind {
     Leftover,
     Notice,
     Marker,
+    /// It is JSON in every format.
+    Status,
 }
 
 #[derive(Debug)]
@@ -57,6 +60,8 @@ pub struct Route {
     pub table: Arc<Name>,
     pub partition: Partition,
     pub is_dead_letter: bool,
+    /// Why an outbox's row makes no valid event. Such a record is never sent.
+    pub rejection: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,6 +87,17 @@ impl Record {
         ] {
             body.extend_from_slice(part);
         }
+    }
+
+    /// Says why it must be rejected without being sent to Kafka.
+    pub fn objection(&self, bytes_max: usize) -> Option<String> {
+        let bytes = self.bytes();
+        if bytes > bytes_max {
+            return Some(format!(
+                "it has {bytes} bytes, but --max-record-size is {bytes_max}"
+            ));
+        }
+        self.route.rejection.clone()
     }
 
     pub fn bytes(&self) -> usize {
@@ -117,6 +133,7 @@ impl Record {
     pub(crate) fn fingerprint(&self) -> Option<u64> {
         match self.kind {
             RecordKind::Marker => None,
+            RecordKind::Status => Some(Fingerprint::of(&self.key)),
             RecordKind::Read | RecordKind::Leftover => {
                 Some(Fingerprint::of(&(&self.route.table, &self.key)))
             }
@@ -129,7 +146,7 @@ impl Record {
     /// Returns the consequence of not delivering it.
     pub(crate) fn loss(&self, rules: &StaleRules) -> Option<DeliveryChange> {
         let reason = match self.kind {
-            RecordKind::Notice | RecordKind::Marker => return None,
+            RecordKind::Notice | RecordKind::Marker | RecordKind::Status => return None,
             RecordKind::Read | RecordKind::Upsert => StaleReason::Rejected,
             RecordKind::Delete | RecordKind::Leftover => StaleReason::Skipped,
         };
@@ -173,6 +190,7 @@ impl Record {
             table: self.route.table.clone(),
             partition: Partition::ByKey,
             is_dead_letter: true,
+            rejection: None,
         };
         // A compacted topic rejects records without a key.
         let key = if self.key.is_empty() {
@@ -192,7 +210,10 @@ impl Record {
 
     /// Returns the key without its schema.
     fn key_text(&self) -> String {
-        let key: Value = serde_json::from_slice(&self.key).unwrap_or_default();
+        let Ok(key) = serde_json::from_slice::<Value>(&self.key) else {
+            let text = (!self.key.is_empty()).then(|| String::from_utf8_lossy(&self.key));
+            return json!(text).to_string();
+        };
         key.get("schema")
             .and(key.get("payload"))
             .unwrap_or(&key)

@@ -6,10 +6,11 @@ use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::sink_tables::{StaleReason, TableSet};
 use kingbus_api::stream_position::{Job, Progress, StreamPosition};
 use kingbus_base::injected::{Bug, injected};
+use kingbus_base::version::Version;
 use kingbus_log::state::cdc::{CdcChange, Checkpoint, SinkChange, SinkDefinition, SinkUpdate};
 use kingbus_log::state::delivery::{DeliveryChange, Fencing};
 use kingbus_log::state::stale_tables::Mark;
-use kingbus_schema::{History, Selection, SourceTraits};
+use kingbus_schema::{History, Name, Selection, SourceTraits};
 
 use crate::Config;
 use crate::tables::selection_of;
@@ -62,6 +63,9 @@ pub fn configure(
         stored,
         new_selection.gained_over(&old_selection),
     ));
+    if new.outbox.is_some() {
+        delivery.clear();
+    }
     if !old_selection.gained_over(&new_selection).is_empty() {
         delivery.push(DeliveryChange::Narrow);
     }
@@ -234,6 +238,21 @@ pub fn repair(
     }
     Ok(SinkUpdate {
         delivery,
+        ..SinkUpdate::default()
+    })
+}
+
+/// Makes a table stale that a verification has found to differ, unless it is already.
+pub fn note_difference(stored: &Assignment, table: Name, version: Version) -> Option<SinkUpdate> {
+    let reason = if version >= Version(7) {
+        StaleReason::Differs
+    } else {
+        StaleReason::Skipped
+    };
+    let table = TableSet::Table(table);
+    let is_live = stored.delivery.stale.mark_of(&table).is_none();
+    is_live.then(|| SinkUpdate {
+        delivery: mark(stored, vec![table], reason),
         ..SinkUpdate::default()
     })
 }

@@ -18,6 +18,9 @@ use crate::comparison::{HiddenColumns, Purpose, Request};
 use crate::worker::Assignment;
 use crate::{Config, Partition, Record, RecordKind, Route, tables};
 
+/// Nobody waits for a scheduled verification, so it should not disturb the query server.
+const SCHEDULED_ROWS_PER_S: u64 = 10_000;
+
 #[derive(Debug)]
 pub struct Verification {
     route: Arc<Route>,
@@ -58,10 +61,16 @@ pub fn request(config: &Config, stored: &Assignment, table: Name) -> Result<Requ
 }
 
 pub fn stream_options(config: &Config, stored: &Assignment) -> StreamOptions {
+    let settings = &config.settings;
+    let scheduled = (config.policy.verify_interval_ms).map(|_| SCHEDULED_ROWS_PER_S);
+    let rate = settings
+        .verify_rate
+        .or(settings.snapshot_rate)
+        .or(scheduled);
     StreamOptions {
         filter: stored.selection(config),
         snapshot: Some(SnapshotOptions {
-            rows_per_s_max: config.settings.snapshot_rate.filter(|rate| *rate > 0),
+            rows_per_s_max: rate.filter(|rate| *rate > 0),
             ..SnapshotOptions::default()
         }),
         ..config.stream.clone()

@@ -124,6 +124,7 @@ fn row(id: i32, after: Value) -> Record {
             table,
             partition: Partition::ByKey,
             is_dead_letter: false,
+            rejection: None,
         }),
         kind: RecordKind::Upsert,
         scn: Scn(1),
@@ -131,7 +132,7 @@ fn row(id: i32, after: Value) -> Record {
         key: key(id),
         value: value.to_string().into(),
         avro_schema: None,
-        headers: Some(Arc::new([(SINK_HEADER, SINK.into())])),
+        headers: Some(Arc::new([(SINK_HEADER.into(), SINK.into())])),
     }
 }
 
@@ -322,7 +323,7 @@ fn row_is_sent_again_after_the_delete_of_another_spelling_of_its_key() {
 fn under_rules(fingerprint: u64, record: Record) -> Record {
     let header = format!("{SINK}/{fingerprint:016x}");
     Record {
-        headers: Some(Arc::new([(SINK_HEADER, header.into())])),
+        headers: Some(Arc::new([(SINK_HEADER.into(), header.into())])),
         ..record
     }
 }

@@ -22,6 +22,7 @@ fn start(node: &mut Node) {
     node.worker = Worker::new("s", NodeId(1));
     node.worker.inform(Facts {
         version: Version::LAST,
+        ..Facts::default()
     });
     node.wait(5_000);
 }

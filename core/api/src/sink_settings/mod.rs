@@ -28,13 +28,17 @@ sink_settings! {
     /// Leave out the shadow tables of pt-online-schema-change, gh-ost and LHM, and treat a cutover as its
     /// ALTER.
     skip_shadow_tables: bool, Bool, Any, Public;
-    /// When a table becomes stale: alert, resnapshot or ignore, also by table and reason, as in
-    /// 'resnapshot,shop.orders:cascade=ignore'.
-    on_stale: String, Text("RULES"), Any, Public, default "alert";
+    /// When a table becomes stale: alert, repair, resnapshot or ignore, also by table and reason, as in
+    /// 'repair,shop.orders:cascade=ignore'.
+    on_stale: String, Text("RULES"), Any, Public, default "repair for a new copy, otherwise alert";
     /// Shortest pause between two automatic snapshots of a table.
     resnapshot_interval: String, Text("DURATION"), Any, Public, default "1m";
     /// Mark the start and the end of each table's snapshot, so that the destination can delete old rows.
     markers: bool, Bool, Any, Public;
+    /// Send a status record whenever a table becomes stale or live.
+    status_records: bool, Bool, Any, Public;
+    /// Also send one at this interval, which says how current the copy is.
+    heartbeat: String, Text("DURATION"), Any, Public;
     /// When the destination rejects a record: stop or skip.
     on_reject: String, Text("ACTION"), Any, Public, default "stop";
     /// Maximum records in one request or Kafka transaction.
@@ -62,6 +66,10 @@ sink_settings! {
     /// How a stale table is repaired: compare reads its topic back and sends the differences, including
     /// deletes; resend sends all rows.
     repair: String, Text("METHOD"), Kafka, Public, default "compare for a new sink without markers";
+    /// Compare each table with its topic once in this time.
+    verify_interval: String, Text("DURATION"), Kafka, Public, default "never";
+    /// Maximum rows per second of a verification.
+    verify_rate: u64, Number("ROWS"), Kafka, Public, default "the snapshot rate, or 10000 with an interval";
     /// Use transactions, so that the broker fences earlier producers.
     fencing: bool, Bool, Kafka, Public, default "true";
     /// Start of the transactional ID.
@@ -76,6 +84,16 @@ sink_settings! {
     topic: String, Text("TEMPLATE"), Kafka, Public, default "{prefix}.{database}.{table}";
     /// Name the table in each key: auto if tables can share a topic, always or never.
     table_in_key: String, Text("WHEN"), Kafka, Public, default "auto";
+    /// Treat the tables as a transactional outbox: each insert is an event, and nothing else is sent.
+    outbox: bool, Bool, Kafka, Public;
+    /// Topic of an event, with columns in braces.
+    outbox_topic: String, Text("TEMPLATE"), Kafka, Public, default "outbox.event.{aggregatetype}";
+    /// Column with an event's key.
+    outbox_key: String, Text("COLUMN"), Kafka, Public, default "aggregateid";
+    /// Column with its value.
+    outbox_payload: String, Text("COLUMN"), Kafka, Public, default "payload";
+    /// Columns with its headers, such as 'id,type=eventType'.
+    outbox_headers: String, Text("COLUMN[=HEADER],..."), Kafka, Public, default "id";
     /// Send DDL to the DDL topic.
     ddl: bool, Bool, Kafka, Public, default "true";
     /// Topic for DDL.
@@ -84,6 +102,8 @@ sink_settings! {
     dead_letter_topic: String, Text("NAME"), Kafka, Public;
     /// Create missing topics.
     create_topics: bool, Bool, Kafka, Public;
+    /// Create the topic of a table with a key with compaction.
+    compact_topics: bool, Bool, Kafka, Public, default "true for a new sink";
     /// Partitions of a created topic.
     partitions: u16, Number("COUNT"), Kafka, Public, default "the broker's";
     /// Replication factor of a created topic.

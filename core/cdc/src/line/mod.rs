@@ -80,7 +80,7 @@ enum Closing {
     Object,
     /// An object that follows its schema.
     Payload,
-    /// An Avro datum.
+    /// An Avro datum, or the values of some columns.
     Datum,
 }
 
@@ -92,9 +92,11 @@ pub(crate) struct Lines {
     with_schema: bool,
     with_connection: bool,
     connection: Option<u32>,
-    /// Whether the lines are [`Encoding::DebeziumRecord`] or [`Encoding::Avro`].
+    /// Whether the lines are those of a sink, and not [`Encoding::Line`].
     is_debezium_record: bool,
     is_avro: bool,
+    /// Empty unless the lines are [`Encoding::Columns`].
+    columns: Vec<String>,
     is_debezium_compatible: bool,
     rows_only: bool,
     is_event_stream: bool,
@@ -145,9 +147,10 @@ impl Lines {
             connection: options.connection,
             is_debezium_record: matches!(
                 options.events,
-                Some(Encoding::DebeziumRecord | Encoding::Avro)
+                Some(Encoding::DebeziumRecord | Encoding::Avro | Encoding::Columns)
             ),
             is_avro: options.events == Some(Encoding::Avro),
+            columns: options.columns.clone(),
             is_debezium_compatible: options.is_debezium_compatible,
             recorder: options.events.map(|_| Box::default()),
             rows_only: options.rows_only,

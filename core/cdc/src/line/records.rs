@@ -11,6 +11,7 @@ use serde_json::json;
 
 use super::recorder::Recorder;
 use super::{Closing, Lines, Notice, Op};
+use crate::column_values;
 use crate::event::{Change, ChangeKind, Defect, Event};
 use crate::snapshot::Milestone;
 use crate::table_cache::SelectedTable;
@@ -36,6 +37,9 @@ impl Lines {
         selected: &SelectedTable,
         masked_defect: Option<Defect>,
     ) -> Result<(), Box<RowError>> {
+        if !self.columns.is_empty() {
+            return self.record_columns(out, row);
+        }
         let table = row.table;
         let schema = &selected.shape.schema;
         let start = self.open(out, if self.is_avro { &[] } else { schema });
@@ -90,6 +94,26 @@ impl Lines {
             }),
             start,
         );
+        Ok(())
+    }
+
+    fn record_columns(&mut self, out: &mut Vec<u8>, row: &Row<'_>) -> Result<(), Box<RowError>> {
+        let table = row.table;
+        let start = self.open(out, &[]);
+        self.closing = Closing::Datum;
+        let is_insert = row.before.is_empty() && !self.is_reading;
+        let mut change = self.change(
+            ChangeKind::Delete,
+            &table.database,
+            &table.name,
+            Bytes::new(),
+        );
+        if is_insert {
+            column_values::put(out, row, &self.columns)?;
+            change.kind = ChangeKind::Upsert;
+            change.defect = (table.known < MetadataLevel::History).then_some(Defect::UnknownNames);
+        }
+        self.recorder().open(Event::Change(change), start);
         Ok(())
     }
 

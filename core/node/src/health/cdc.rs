@@ -8,7 +8,7 @@ use kingbus_api::cdc::{
 };
 use kingbus_api::sink_tables::{SinkTable, TableSet, TableState};
 use kingbus_log::state::applied::Applied;
-use kingbus_log::state::cdc::QueryServer;
+use kingbus_log::state::cdc::{QueryServer, Sink};
 use kingbus_log::state::delivery::Delivery;
 use serde::Serialize;
 
@@ -133,7 +133,10 @@ impl CdcHealth {
             ));
         }
         for (name, delivery) in &applied.catalog.cdc.deliveries {
-            let stale = stale_text(delivery).filter(|_| !delivery.ignores_stale);
+            let is_running = (applied.catalog.cdc.sinks.get(name)).is_some_and(Sink::should_run);
+            let is_repairing = (self.sinks.get(name))
+                .is_some_and(|report| is_running && report.is_repairing && report.error.is_none());
+            let stale = stale_text(delivery).filter(|_| !delivery.ignores_stale && !is_repairing);
             for (kind, predicate, cause) in [
                 (Kind::SinkStale, "", stale.as_ref()),
                 (
@@ -198,7 +201,7 @@ fn stale_text(delivery: &Delivery) -> Option<String> {
 fn sink_is_shown_as_running_and_live_only_on_evidence() {
     use kingbus_base::sealed::Sealed;
     use kingbus_base::types::{Index, NodeId};
-    use kingbus_log::state::cdc::{Sink, SinkDefinition};
+    use kingbus_log::state::cdc::SinkDefinition;
 
     let sink = Sink {
         definition: SinkDefinition {

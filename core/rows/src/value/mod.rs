@@ -21,6 +21,7 @@ pub(crate) mod json;
 pub mod selected;
 pub mod time;
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use kingbus_base::reader::Reader;
 use kingbus_schema::Encoding;
 use kingbus_schema::charset::Charset;
@@ -57,6 +58,19 @@ pub fn plain_json(
         None => put_value(&mut json, column, bytes)?,
     };
     Some((json, written))
+}
+
+/// Returns a value without JSON's quoting: binary strings as they are, and anything else as text.
+pub fn unquoted(column: &Column, bytes: &[u8]) -> Option<Vec<u8>> {
+    let (json, written) = plain_json(column, bytes, None)?;
+    if matches!(column.kind, Kind::Json(_)) || !json.starts_with(b"\"") {
+        return Some(json);
+    }
+    let text: String = serde_json::from_slice(&json).ok()?;
+    match written {
+        Written::Binary | Written::Unconverted => BASE64_STANDARD.decode(text).ok(),
+        Written::Exact | Written::Number | Written::Lossy => Some(text.into_bytes()),
+    }
 }
 
 /// Appends the value, or returns None if it is malformed.

@@ -39,7 +39,18 @@ pub(super) fn resolve(edit: &Edit<'_>) -> Result<Resolved, InvalidValue> {
     let Some(stored) = edit.stored else {
         return create(edit, &wanted);
     };
-    let wanted = values(json!(wanted));
+    let mut wanted = values(json!(wanted));
+    // The node has given these defaults to the sink when it was new.
+    for (name, default) in [
+        ("on_stale", json!("repair")),
+        ("compact_topics", json!(true)),
+    ] {
+        if stored.get(name) == Some(&default)
+            && (name == "on_stale" || wanted.contains_key("kafka"))
+        {
+            wanted.entry(name.to_owned()).or_insert(default);
+        }
+    }
     let is_given_secret = |name: &str| {
         edit.given.contains_key(name) && Kind::Sink.key(name).is_some_and(|key| key.is_secret)
     };
@@ -119,7 +130,7 @@ fn parse(keys: &Values) -> Result<SinkSettings, InvalidValue> {
 /// records.
 fn describe(config: &Config) -> Values {
     let mut settings = config.settings.clone();
-    if settings.kafka.is_some() {
+    if settings.kafka.is_some() && config.outbox.is_none() {
         settings
             .table_in_key
             .get_or_insert_with(|| "never".to_owned());

@@ -1,5 +1,6 @@
 //! Validates a sink's settings, and merges changes into them.
 
+mod outbox;
 mod policy;
 mod producer;
 mod stale_rules;
@@ -10,15 +11,19 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
+use kingbus_api::refusal::{ErrorCode, Refusal};
 use kingbus_api::sink_settings::{Destination, Kind, SETTINGS, Secrecy, SinkSettings};
 use kingbus_base::invalid::InvalidValue;
+use kingbus_base::version::Version;
 use kingbus_cdc::StreamOptions;
+use kingbus_cdc::event::Encoding;
 use kingbus_cdc::resume::LinePosition;
 use kingbus_cdc::snapshot::SnapshotOptions;
 use kingbus_log::state::consumers::{ARCHIVE, CONSUMER_NAME_BYTES_MAX};
 use kingbus_schema::Name;
 use serde_json::{Map, Value, json};
 
+pub use self::outbox::Outbox;
 pub use self::policy::{Guarantee, OnReject, Policy};
 pub use self::producer::{ProducerConfig, Properties, TopicRole};
 pub use self::stale_rules::{OnStale, StaleRules};
@@ -38,6 +43,17 @@ const SECRETS: [(&str, &str); 4] = [
     ("headers", "url"),
 ];
 
+/// Nodes of version 1.2 cannot run a sink with one of these, or with the action `repair`.
+const LATER_SETTINGS: [&str; 6] = [
+    "compact_topics",
+    "heartbeat",
+    "outbox",
+    "status_records",
+    "verify_interval",
+    "verify_rate",
+];
+const LATER_SETTINGS_VERSION: Version = Version(7);
+
 /// Valid settings.
 pub struct Config {
     pub name: String,
@@ -48,6 +64,7 @@ pub struct Config {
     pub topics: Option<Topics>,
     pub producer: ProducerConfig,
     pub avro_names: AvroNames,
+    pub outbox: Option<Outbox>,
 }
 
 impl Config {
@@ -81,8 +98,15 @@ impl Config {
         }
         check_lengths(&settings)?;
         let prefix = settings.topic_prefix.as_deref().unwrap_or(name);
+        let outbox = Outbox::new(&settings, prefix)?;
+        let mut stream = stream_options(&settings, prefix)?;
+        if let Some(outbox) = &outbox {
+            stream.events = Some(Encoding::Columns);
+            stream.columns.clone_from(&outbox.columns);
+        }
         Ok(Config {
-            stream: stream_options(&settings, prefix)?,
+            stream,
+            outbox,
             topics: is_kafka
                 .then(|| Topics::new(&settings, prefix))
                 .transpose()?,
@@ -124,12 +148,44 @@ impl Config {
             table,
             partition,
             is_dead_letter: false,
+            rejection: None,
         })
     }
 
     /// The position topic is always created, because the broker's default would not compact it.
     pub fn creates_topic(&self, role: TopicRole) -> bool {
         self.settings.create_topics == Some(true) || role == TopicRole::Position
+    }
+
+    /// Fails if some node of a cluster at this version may not understand the settings.
+    pub fn check_version(&self, version: Version) -> Result<(), Refusal> {
+        let mut given = self.settings.given().map(|setting| setting.name);
+        let later = given.find(|name| LATER_SETTINGS.contains(name));
+        let later =
+            later.or_else(|| (self.policy.on_stale.has(OnStale::Repair)).then_some("on_stale"));
+        match later.filter(|_| version < LATER_SETTINGS_VERSION) {
+            Some(name) => Err(Refusal::new(
+                ErrorCode::UpgradeRequired,
+                format!(
+                    "{name}: this needs cluster version {LATER_SETTINGS_VERSION}. Upgrade all nodes, then run \
+                     `kingbus upgrade finalize`."
+                ),
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// Fails for an outbox, whose rows must not be read again.
+    pub fn require_copy(&self) -> Result<(), Refusal> {
+        if self.outbox.is_none() {
+            return Ok(());
+        }
+        Err(Refusal::rejected(format!(
+            "An outbox is no copy of its table, so it has no snapshots, repairs or verifications. To send \
+             events again, run `kingbus sinks reset {0} --after POSITION`. To accept their loss, run \
+             `kingbus sinks ack {0}`.",
+            self.name
+        )))
     }
 
     pub(crate) fn skip_advice(&self) -> String {
@@ -186,6 +242,9 @@ pub fn declare_tables(settings: &mut SinkSettings, added: &BTreeSet<String>) {
 
 /// Applies the defaults that would change the records of an existing sink.
 pub fn initialize(settings: &mut SinkSettings) {
+    if settings.outbox == Some(true) {
+        return;
+    }
     if settings.kafka.is_some() {
         settings
             .table_in_key
@@ -198,6 +257,19 @@ pub fn initialize(settings: &mut SinkSettings) {
         settings
             .avro_names
             .get_or_insert_with(|| "standard".to_owned());
+    }
+}
+
+/// Makes a new sink look after its copy. A webhook with neither markers nor a snapshot is taken to keep none.
+pub fn initialize_copy(settings: &mut SinkSettings, has_snapshot: bool, version: Version) {
+    if version < LATER_SETTINGS_VERSION || settings.outbox == Some(true) {
+        return;
+    }
+    if settings.kafka.is_some() {
+        settings.compact_topics.get_or_insert(true);
+    }
+    if has_snapshot || settings.kafka.is_some() || settings.markers == Some(true) {
+        settings.on_stale.get_or_insert_with(|| "repair".to_owned());
     }
 }
 

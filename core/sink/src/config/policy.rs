@@ -9,7 +9,7 @@ use kingbus_base::invalid::InvalidValue;
 use super::StaleRules;
 
 const TIMEOUT_MS: RangeInclusive<u64> = 100..=600_000;
-const RESNAPSHOT_INTERVAL_MS_MIN: u64 = 1_000;
+const INTERVAL_MS_MIN: u64 = 1_000;
 
 #[derive(Clone, Debug)]
 pub struct Policy {
@@ -18,6 +18,9 @@ pub struct Policy {
     pub on_stale: StaleRules,
     pub resnapshot_interval_ms: u64,
     pub has_markers: bool,
+    pub has_status_records: bool,
+    pub heartbeat_ms: Option<u64>,
+    pub verify_interval_ms: Option<u64>,
     /// Whether each record says which sink has written it.
     pub names_sink: bool,
     pub on_reject: OnReject,
@@ -51,20 +54,27 @@ impl Policy {
         if !TIMEOUT_MS.contains(&timeout_ms) {
             return Err(InvalidValue::of("timeout", "must be 100ms to 10m"));
         }
+        let interval_ms = |key, text: &Option<String>| match duration_ms(key, text, "1m")? {
+            ..INTERVAL_MS_MIN => Err(InvalidValue::of(key, "must be at least 1s")),
+            ms => Ok(text.is_some().then_some(ms)),
+        };
         let resnapshot_interval_ms =
-            duration_ms("resnapshot_interval", &settings.resnapshot_interval, "1m")?;
-        if resnapshot_interval_ms < RESNAPSHOT_INTERVAL_MS_MIN {
-            return Err(InvalidValue::of(
-                "resnapshot_interval",
-                "must be at least 1s",
-            ));
-        }
+            interval_ms("resnapshot_interval", &settings.resnapshot_interval)?;
+        let heartbeat_ms = interval_ms("heartbeat", &settings.heartbeat)?;
+        let is_outbox = settings.outbox == Some(true);
         let on_reject = [("stop", OnReject::Stop), ("skip", OnReject::Skip)];
         Ok(Policy {
             guarantee: guarantee(settings)?,
-            sends_ddl: settings.ddl != Some(false),
-            on_stale: StaleRules::parse(settings.on_stale.as_deref().unwrap_or("alert"))?,
-            resnapshot_interval_ms,
+            sends_ddl: settings.ddl != Some(false) && !is_outbox,
+            on_stale: if is_outbox {
+                StaleRules::of_outbox()
+            } else {
+                StaleRules::parse(settings.on_stale.as_deref().unwrap_or("alert"))?
+            },
+            resnapshot_interval_ms: resnapshot_interval_ms.unwrap_or(60_000),
+            has_status_records: settings.status_records == Some(true) || heartbeat_ms.is_some(),
+            heartbeat_ms,
+            verify_interval_ms: interval_ms("verify_interval", &settings.verify_interval)?,
             has_markers: settings.markers == Some(true),
             names_sink: choice(
                 "repair",
@@ -78,6 +88,11 @@ impl Policy {
             },
             timeout_ms,
         })
+    }
+
+    /// Whether a repair can delete rows at the destination.
+    pub fn sweeps(&self) -> bool {
+        self.has_markers || self.compares()
     }
 
     /// Whether a repair reads the topic back. With markers, a row that is not sent again would be deleted.

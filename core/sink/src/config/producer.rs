@@ -7,6 +7,7 @@ use kingbus_api::input::{named, size};
 use kingbus_api::sink_settings::SinkSettings;
 use kingbus_base::invalid::InvalidValue;
 
+use super::stream::routing;
 use super::topics::is_legal;
 
 /// A broker closes the connection at a request of 100 MiB.
@@ -14,6 +15,10 @@ const RECORD_BYTES: RangeInclusive<u64> = 1 << 10..=96 << 20;
 const DEFAULT_RECORD_BYTES: usize = 1 << 20;
 /// For the headers of a record and of its batch.
 const FRAMING_BYTES: usize = 1 << 10;
+
+const CLEANUP: &str = "cleanup.policy";
+/// A consumer gets every change for as long as it would with Kafka's default retention.
+const COMPACTION_LAG_MS: u64 = 7 * 86_400_000;
 
 /// The properties that the guarantee depends on, and those that bound delays and memory.
 const DEFAULTS: [(&str, &str); 11] = [
@@ -69,6 +74,8 @@ pub struct ProducerConfig {
     /// Up to the sink's ID.
     pub transactional_id_prefix: String,
     topic_config: Properties,
+    /// Whether a table with a key gets a compacted topic although `topic_config` does not say so.
+    compacts: bool,
 }
 
 /// What a topic is for, which decides how it is created.
@@ -129,12 +136,25 @@ impl ProducerConfig {
             .oauth_extensions
             .iter()
             .flat_map(|list| list.split(','));
+        let mut topic_config = parse_pairs("topic_config", settings.topic_config.iter().flatten())?;
+        if settings.outbox == Some(true) {
+            let policy = topic_config.insert(CLEANUP.to_owned(), "delete".to_owned());
+            if policy.is_some_and(|policy| policy.contains("compact")) {
+                let text = "compaction would remove all but the last event of each key";
+                return Err(InvalidValue::of("topic_config", text));
+            }
+        }
+        // A table without a key may come to share a topic.
+        let compacts = settings.compact_topics == Some(true)
+            && !topic_config.contains_key(CLEANUP)
+            && !routing(settings, name)?.merges_tables();
         Ok(ProducerConfig {
             properties,
             record_bytes_max,
             oauth_extensions: parse_pairs("oauth_extensions", extensions)?,
             transactional_id_prefix: format!("{prefix}{name}-"),
-            topic_config: parse_pairs("topic_config", settings.topic_config.iter().flatten())?,
+            topic_config,
+            compacts,
         })
     }
 
@@ -162,12 +182,17 @@ impl ProducerConfig {
                 .or_insert(bytes.to_string());
         }
         let cleanup = match role {
+            TopicRole::Table if self.compacts => {
+                let lag = config.entry("min.compaction.lag.ms".to_owned());
+                lag.or_insert_with(|| COMPACTION_LAG_MS.to_string());
+                "compact"
+            }
             TopicRole::Table => return config,
             // Compaction rejects records without a key, and would remove DDL and dead letters.
             TopicRole::KeylessTable | TopicRole::Ddl | TopicRole::DeadLetters => "delete",
             TopicRole::Position => "compact",
         };
-        config.insert("cleanup.policy".to_owned(), cleanup.to_owned());
+        config.insert(CLEANUP.to_owned(), cleanup.to_owned());
         config
     }
 }

@@ -9,7 +9,8 @@ const KEY: &str = "on_stale";
 const RULES_MAX: usize = 100;
 
 /// Requests and the log also make these marks, so a sink cannot leave them out.
-const NEVER_IGNORED: [StaleReason; 7] = [
+const NEVER_IGNORED: [StaleReason; 8] = [
+    StaleReason::Differs,
     StaleReason::Unlogged,
     StaleReason::Requested,
     StaleReason::Settings,
@@ -19,6 +20,17 @@ const NEVER_IGNORED: [StaleReason; 7] = [
     StaleReason::LeftoverRows,
 ];
 
+/// These can lose or falsify the events of an outbox. What else happens to its table does not matter.
+const OF_EVENTS: [StaleReason; 7] = [
+    StaleReason::Statement,
+    StaleReason::UnknownColumns,
+    StaleReason::Rollback,
+    StaleReason::Rejected,
+    StaleReason::Skipped,
+    StaleReason::TopicChanged,
+    StaleReason::Unlogged,
+];
+
 /// Where several apply, the greatest does.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum OnStale {
@@ -26,6 +38,9 @@ pub enum OnStale {
     Ignore,
     #[default]
     Alert,
+    /// Reads a table again if that can make it live without a scan.
+    Repair,
+    /// Reads it in any case, and also skips what cannot be read.
     Resnapshot,
 }
 
@@ -34,6 +49,7 @@ pub struct StaleRules {
     default: OnStale,
     /// A later one overrides an earlier one.
     rules: Vec<Rule>,
+    is_outbox: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -44,6 +60,13 @@ struct Rule {
 }
 
 impl StaleRules {
+    pub(super) fn of_outbox() -> StaleRules {
+        StaleRules {
+            is_outbox: true,
+            ..StaleRules::default()
+        }
+    }
+
     pub(super) fn parse(text: &str) -> Result<StaleRules, InvalidValue> {
         let mut is_quoted = false;
         let items = text.split(|c| {
@@ -89,6 +112,9 @@ impl StaleRules {
 
     /// Whether a rule says that this does not make the tables stale.
     pub(crate) fn omits(&self, tables: &TableSet, reason: StaleReason) -> bool {
+        if self.is_outbox {
+            return !OF_EVENTS.contains(&reason);
+        }
         !self.rules.is_empty()
             && !NEVER_IGNORED.contains(&reason)
             && self.action(tables, reason) == OnStale::Ignore
@@ -99,13 +125,9 @@ impl StaleRules {
         self.ignores_all() || self.rules.iter().any(|rule| rule.reason == Some(reason))
     }
 
-    pub fn resnapshots_any(&self) -> bool {
-        let mut actions = self
-            .rules
-            .iter()
-            .map(|rule| rule.action)
-            .chain([self.default]);
-        actions.any(|action| action == OnStale::Resnapshot)
+    /// Whether this is the action for any table.
+    pub fn has(&self, action: OnStale) -> bool {
+        self.default == action || self.rules.iter().any(|rule| rule.action == action)
     }
 
     /// Returns the tables of each rule, to check their spelling.
@@ -150,6 +172,7 @@ impl Rule {
 fn action(name: &str) -> Result<OnStale, InvalidValue> {
     let all = [
         ("alert", OnStale::Alert),
+        ("repair", OnStale::Repair),
         ("resnapshot", OnStale::Resnapshot),
         ("ignore", OnStale::Ignore),
     ];

@@ -56,6 +56,7 @@ impl Config {
                 stream.decimals,
                 (stream.with_schema || names_tables).then_some(&stream.server_name),
                 &stream.routing,
+                &config.outbox,
             )
         });
         own == other

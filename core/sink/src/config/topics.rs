@@ -16,6 +16,8 @@ pub struct Topics {
     pub ddl: String,
     /// Only an exactly-once sink uses it.
     pub position: String,
+    /// Only a sink with status records uses it.
+    pub status: String,
     pub(crate) has_tombstones: bool,
 }
 
@@ -35,6 +37,7 @@ impl Topics {
             routing: routing(settings, prefix)?,
             ddl,
             position,
+            status: format!("{prefix}-kingbus-status"),
             has_tombstones: settings.tombstones != Some(false),
         };
         let dead = settings.dead_letter_topic.as_deref().unwrap_or(prefix);
@@ -85,6 +88,7 @@ pub(super) fn check_lengths(settings: &SinkSettings) -> Result<(), InvalidValue>
     for (key, text) in [
         ("topic_prefix", &settings.topic_prefix),
         ("topic", &settings.topic),
+        ("outbox_topic", &settings.outbox_topic),
         ("ddl_topic", &settings.ddl_topic),
         ("position_topic", &settings.position_topic),
     ] {

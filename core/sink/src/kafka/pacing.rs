@@ -47,6 +47,7 @@ fn round_ends_where_a_partition_would_need_a_second_request() {
             table: Default::default(),
             partition: Partition::ByKey,
             is_dead_letter: false,
+            rejection: None,
         }),
         kind: crate::RecordKind::Upsert,
         scn: Default::default(),

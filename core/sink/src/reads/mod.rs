@@ -62,6 +62,8 @@ pub(crate) struct Reads {
     needs_second_repair: bool,
     /// The last table whose leftovers could not be deleted, with the reason.
     unswept: Option<(TableSet, String)>,
+    /// The tables of the snapshots that have just been cancelled.
+    pub(crate) cancelled: Vec<TableSet>,
     /// For the server log.
     notices: Vec<String>,
 }
@@ -99,6 +101,7 @@ impl Reads {
             has_lost_delete: false,
             needs_second_repair: false,
             unswept: None,
+            cancelled: Vec::new(),
             notices: Vec::new(),
         }
     }
@@ -196,6 +199,7 @@ impl Reads {
                 for tables in
                     Vec::from_iter(jobs.iter().flat_map(|job| self.selection(job).table_sets()))
                 {
+                    self.cancelled.push(tables.clone());
                     self.store(DeliveryChange::Stale {
                         tables,
                         reason: StaleReason::NotRead,

@@ -11,7 +11,7 @@ use kingbus_api::sink_tables::{StaleReason, TableSet};
 use kingbus_rows::Format;
 use kingbus_schema::{History, Selection, SourceTraits};
 
-use crate::{Config, OnStale, hidden, unlogged};
+use crate::{Config, OnStale, Outbox, hidden, unlogged};
 
 /// A risk names this many tables.
 const NAMED_MAX: usize = 5;
@@ -81,12 +81,21 @@ pub fn assess(sink @ (config, selection): Subject<'_>, evidence: &Evidence) -> V
     match &evidence.history {
         Some(history) => {
             tables = history.list(selection.clone(), selection.clone(), evidence.source);
-            risks.extend(of_tables(config, &tables).into_iter().map(Risk::Advice));
+            match &config.outbox {
+                Some(outbox) => risks.extend(of_outbox(outbox, selection, &tables)),
+                None => risks.extend(
+                    of_tables(config, &tables, evidence)
+                        .into_iter()
+                        .map(Risk::Advice),
+                ),
+            }
             risks.extend(of_patterns(sink, history));
         }
         None => risks.extend(without_history(config)),
     }
-    risks.extend(topics::assess(config, &tables));
+    if config.outbox.is_none() {
+        risks.extend(topics::assess(config, &tables));
+    }
     risks.extend(of_options(config, evidence).into_iter().map(Risk::Advice));
     risks
 }
@@ -244,7 +253,10 @@ fn of_options(config: &Config, evidence: &Evidence) -> Vec<String> {
     if is_set(&config.settings.mask_key) && !is_set(&config.settings.mask_columns) {
         warnings.push("There is a mask key, but nothing is masked. Set --mask-columns.".to_owned());
     }
-    if config.policy.on_stale.resnapshots_any() {
+    if config.policy.verify_interval_ms.is_some() && !evidence.has_query_server {
+        warnings.push("No table is verified until you run `kingbus query-server set`.".to_owned());
+    }
+    if config.policy.on_stale.has(OnStale::Resnapshot) {
         if !evidence.has_query_server {
             let text =
                 "Stale tables cannot be read again until you run `kingbus query-server set`.";
@@ -263,14 +275,28 @@ fn of_options(config: &Config, evidence: &Evidence) -> Vec<String> {
 /// Returns the option that a repair needs to delete rows, unless the sink has one.
 fn missing_sweep(config: &Config) -> Option<&'static str> {
     match config.topics {
-        _ if config.policy.has_markers || config.policy.compares() => None,
+        _ if config.policy.sweeps() => None,
         Some(_) => Some("--repair compare"),
         None => Some("--markers"),
     }
 }
 
+fn of_outbox(outbox: &Outbox, selection: &Selection, tables: &[KnownTable]) -> Option<Risk> {
+    outbox.columns.iter().find_map(|column| {
+        let names = names(tables, |table| {
+            let has_it = table.columns.iter().any(|name| name.eq_ignore_ascii_case(column));
+            table.definition.is_some()
+                && (!has_it || selection.excludes_column(&table.database, &table.table, column))
+        })?;
+        Some(Risk::Unsafe(format!(
+            "An event needs the column {column}, which is missing from {names}. Name the right ones with \
+             --outbox-topic, --outbox-key, --outbox-payload and --outbox-headers."
+        )))
+    })
+}
+
 /// Describes what stale marks will report.
-fn of_tables(config: &Config, tables: &[KnownTable]) -> Vec<String> {
+fn of_tables(config: &Config, tables: &[KnownTable], evidence: &Evidence) -> Vec<String> {
     let mut warnings = Vec::new();
     let on_cascade = |table: &KnownTable| {
         let name = (table.database.clone(), table.table.clone());
@@ -279,17 +305,31 @@ fn of_tables(config: &Config, tables: &[KnownTable]) -> Vec<String> {
             .on_stale
             .action(&TableSet::Table(name), StaleReason::Cascade)
     };
+    let needs = match missing_sweep(config) {
+        Some(option) => format!(" with {option}"),
+        None if evidence.has_query_server => String::new(),
+        None => " with a query server".to_owned(),
+    };
     let advice = format!(
         ". If the destination has the same foreign keys, set --on-stale cascade=ignore. Otherwise, \
-         --on-stale resnapshot{} repairs that",
-        missing_sweep(config)
-            .map(|option| format!(" with {option}"))
-            .unwrap_or_default()
+         --on-stale repair{needs} corrects that"
     );
-    for (action, remedy) in [
-        (OnStale::Resnapshot, " until the next automatic snapshot"),
+    let automatic = " until the next automatic snapshot";
+    let mut remedies = vec![
+        (OnStale::Resnapshot, automatic),
+        (
+            OnStale::Repair,
+            if needs.is_empty() { automatic } else { &advice },
+        ),
         (OnStale::Alert, &advice),
-    ] {
+    ];
+    if config.policy.on_stale.ignores_all() && !config.policy.has_status_records {
+        remedies.push((
+            OnStale::Ignore,
+            ". To tell the destination, add --status-records",
+        ));
+    }
+    for (action, remedy) in remedies {
         let Some(names) = names(tables, |table| {
             table.unlogged_cascades && on_cascade(table) == action
         }) else {

@@ -146,6 +146,7 @@ impl Epoch {
     pub(super) fn drive(
         &mut self,
         observed: Option<&Assignment>,
+        facts: &Facts,
         repairs: &mut Repairs,
         now_ms: u64,
         activity: &mut Activity,
@@ -162,8 +163,9 @@ impl Epoch {
         }
         match &mut self.phase {
             Phase::Open(pipeline) if self.end.is_none() => {
+                pipeline.report_status(&self.claimed, facts, now_ms);
                 pipeline.send(&mut self.lease, now_ms, activity);
-                pipeline.repair(&self.claimed, repairs, now_ms, activity);
+                pipeline.repair(&self.claimed, facts, repairs, now_ms, activity);
                 let has_records = pipeline.has_records(now_ms);
                 self.renew(has_records, now_ms, activity);
             }

@@ -13,7 +13,7 @@ use kingbus_cdc::event::Event;
 use kingbus_log::state::catalog::Catalog;
 use kingbus_log::state::cdc::{CdcChange, Checkpoint, Sink, SinkChange, SinkUpdate};
 use kingbus_log::state::delivery::{Delivery, DeliveryChange};
-use kingbus_schema::{Selection, SourceTraits};
+use kingbus_schema::{History, Selection, SourceTraits};
 
 use crate::comparison::{HiddenColumns, ReadError, Request, Swept};
 use crate::lease::Acknowledged;
@@ -56,12 +56,20 @@ pub enum Input {
 #[derive(Clone, Debug)]
 pub struct Facts {
     pub version: Version,
+    pub has_query_server: bool,
+    /// Needed only while a table is stale.
+    pub history: Option<Arc<History>>,
+    /// The stored position has all that the source had committed at this Unix time.
+    pub current_as_of_us: Option<u64>,
 }
 
 impl Default for Facts {
     fn default() -> Facts {
         Facts {
             version: Version::MINIMUM,
+            has_query_server: false,
+            history: None,
+            current_as_of_us: None,
         }
     }
 }

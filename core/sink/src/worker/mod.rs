@@ -224,6 +224,7 @@ impl Worker {
     fn hold(&mut self, mut epoch: Box<Epoch>, now_ms: u64) -> State {
         epoch.drive(
             self.observed.as_deref(),
+            &self.facts,
             &mut self.repairs,
             now_ms,
             &mut self.activity,

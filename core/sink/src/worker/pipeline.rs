@@ -16,9 +16,10 @@ use crate::intake::Intake;
 use crate::lease::{Acknowledged, Lease};
 use crate::queue::{Next, Queue};
 use crate::reads::Reads;
-use crate::repairs::Repairs;
+use crate::repairs::{Automation, Repairs};
+use crate::status_records::StatusRecords;
 use crate::topic_watch::TopicWatch;
-use crate::{Config, OnReject, Outcome, Record, TopicState};
+use crate::{Config, OnReject, OnStale, Outcome, Record, TopicState};
 
 /// A sink that has nothing to send has recovered once it has run for this long.
 const IDLE_RECOVERY_MS: u64 = 2_000;
@@ -30,6 +31,7 @@ pub(super) struct Pipeline {
     queue: Queue,
     producer: Producer,
     topics: TopicWatch,
+    status: StatusRecords,
     /// Whether the compared topic existed when its load began. Otherwise, the sink may have just created it.
     was_topic_known: bool,
     opened_ms: u64,
@@ -61,6 +63,7 @@ impl Pipeline {
         Pipeline {
             was_topic_known: false,
             topics: TopicWatch::new(claimed),
+            status: StatusRecords::default(),
             intake: Intake::new(config.clone(), claimed, reads),
             queue: Queue::new(&config),
             producer: Producer::new(&config, claimed, lease),
@@ -358,21 +361,48 @@ impl Pipeline {
         Ok(())
     }
 
+    pub(super) fn report_status(&mut self, stored: &Assignment, facts: &Facts, now_ms: u64) {
+        if self.end.is_none()
+            && self.intake.is_at_boundary()
+            && let Some(record) =
+                (self.status).take(&self.config, stored, facts, &self.queue, now_ms)
+        {
+            self.intake.insert(record, &mut self.queue);
+        }
+    }
+
     pub(super) fn repair(
         &mut self,
         stored: &Assignment,
+        facts: &Facts,
         repairs: &mut Repairs,
         now_ms: u64,
         activity: &mut Activity,
     ) {
-        let policy = &self.config.policy;
+        repairs.cancel(std::mem::take(&mut self.intake.reads().cancelled), now_ms);
+        if !repairs.take_turn(now_ms) {
+            return;
+        }
+        let (policy, stale) = (&self.config.policy, &stored.delivery.stale);
+        let mut selection = stored.selection(&self.config);
+        if let Some(history) = &facts.history {
+            selection.follow_renames(history.renames(), u64::MAX);
+        }
+        let automation = Automation {
+            policy,
+            selection: &selection,
+            history: facts.history.as_deref(),
+            has_query_server: facts.has_query_server,
+        };
         let unfinished = stored.jobs().count();
         let is_reading = unfinished > 0 && stored.delivery.snapshot_error.is_none();
+        activity.report.is_repairing = repairs.is_on_time(stale, is_reading, &automation, now_ms)
+            && (policy.on_stale.has(OnStale::Repair) || policy.on_stale.has(OnStale::Resnapshot));
         let is_busy = self.intake.is_waiting() || self.queue.is_retrying();
         if is_reading || is_busy || unfinished != self.intake.jobs() {
             return;
         }
-        let jobs = repairs.next_round(&stored.delivery.stale, &stored.job_tables(), policy, now_ms);
+        let jobs = repairs.next_round(stale, &stored.job_tables(), &automation, now_ms);
         if !jobs.is_empty() {
             debug!(
                 sink = activity.name,

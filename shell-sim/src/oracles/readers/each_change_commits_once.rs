@@ -106,7 +106,9 @@ impl OnceCheck {
 }
 
 fn id_of(record: &Record) -> Option<Id> {
-    if let RecordKind::Read | RecordKind::Leftover | RecordKind::Marker = record.kind {
+    if let RecordKind::Read | RecordKind::Leftover | RecordKind::Marker | RecordKind::Status =
+        record.kind
+    {
         return None;
     }
     let line = record.id.split('/').nth(1)?.parse().ok()?;

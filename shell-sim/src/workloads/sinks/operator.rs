@@ -197,7 +197,12 @@ fn remedy(env: &mut Env<'_>, seen: &Seen<'_>) -> Option<CdcChange> {
         .marks()
         .any(|(_, mark)| mark.reason == StaleReason::LeftoverRows);
     let compares = config.policy.compares() && !has_leftovers;
-    if !(config.policy.has_markers || compares) || !config.policy.on_stale.resnapshots_any() {
+    if !(config.policy.has_markers || compares)
+        || !config
+            .policy
+            .on_stale
+            .has(kingbus_sink::OnStale::Resnapshot)
+    {
         // Safer settings would repair what these have done wrong, before any oracle has seen it.
         if stored.position.scn.number() < status.scn.number() || stored.jobs().next().is_some() {
             return None;

@@ -1,7 +1,7 @@
 //! Exports the metrics of the query server and the sinks.
 
 use kingbus_api::cdc::{SinkState, SinkStatus};
-use kingbus_api::sink_tables::TableState;
+use kingbus_api::sink_tables::{TableState, VerifyResult};
 use kingbus_api::status::Status;
 use kingbus_platform::metrics::exposition::Exposition;
 
@@ -67,6 +67,23 @@ pub(crate) fn add(page: &mut Exposition, status: &Status) {
         "sink_dead_letters_total",
         "Records sent to the dead-letter topic",
         each(|sink| sink.report.dead_letters as f64),
+    );
+    let mut results = Vec::new();
+    for sink in &status.sinks {
+        let counts = sink.report.verifications;
+        for (result, count) in [
+            (VerifyResult::Equal, counts.equal),
+            (VerifyResult::Different, counts.different),
+            (VerifyResult::NotChecked, counts.not_checked),
+        ] {
+            let labels = [("sink", sink.name.clone()), ("result", result.to_string())];
+            results.push((labels, count as f64));
+        }
+    }
+    page.counters(
+        "sink_verifications_total",
+        "Scheduled comparisons of a table with its topic, on the leader",
+        results.iter().map(|(labels, count)| (&labels[..], *count)),
     );
 }
 

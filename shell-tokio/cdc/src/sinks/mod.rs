@@ -10,6 +10,7 @@ mod read_back;
 mod redaction;
 mod registry;
 mod runner;
+mod scheduled_verification;
 mod verify;
 mod webhook;
 
@@ -17,10 +18,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kingbus_api::cdc::{CdcReport, SinkReport};
+use kingbus_api::cdc::{CdcReport, SinkReport, Verifications};
 use kingbus_api::doctor::Diagnosis;
 use kingbus_api::search::SearchKey;
 use kingbus_api::sink_settings::SinkSettings;
+use kingbus_api::status::Status;
 use kingbus_base::types::NodeId;
 use kingbus_base::version::Version;
 use kingbus_binlog::scn::Scn;
@@ -47,6 +49,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 struct Slot {
     observed: watch::Sender<(Box<Assignment>, Facts)>,
     report: watch::Receiver<Option<(SinkReport, Scn)>>,
+    verifications: watch::Receiver<Verifications>,
     reported_records: u64,
     records_per_s: u64,
 }
@@ -78,12 +81,15 @@ pub async fn run(streams: Streams) {
             let stored = Assignment::of(&catalog, name).expect("a sink has a consumer");
             let facts = Facts {
                 version: Version(status.cluster_version),
+                has_query_server: catalog.cdc.query_server.is_some(),
+                history: None,
+                current_as_of_us: current_as_of_us(&streams, &status, stored.position.scn).await,
             };
             let observed = (stored, facts);
             let start = || Slot::start(&streams, NodeId(status.node), name, observed.clone());
             let slot = slots.entry(name.clone()).or_insert_with(start);
             slot.observed.send_replace(observed);
-            if let Some(report) = slot.report(&streams, elapsed).await {
+            if let Some(report) = slot.report(&streams, &status, elapsed).await {
                 reports.insert(name.clone(), report);
             }
         }
@@ -112,36 +118,67 @@ impl Slot {
             report: watch::Sender::default(),
         };
         let report = link.report.subscribe();
+        let verifications = watch::Sender::default();
+        let counts = verifications.subscribe();
+        streams
+            .node
+            .tasks
+            .spawn(scheduled_verification::run(link.clone(), verifications));
         // It outlives the slot, to release the sink.
         streams.node.tasks.spawn(runner::run(link, node));
         Slot {
             observed,
             report,
+            verifications: counts,
             reported_records: 0,
             records_per_s: 0,
         }
     }
 
     /// Returns `None` while the sink is starting. `elapsed` is the time since the rate was last sampled.
-    async fn report(&mut self, streams: &Streams, elapsed: Option<Duration>) -> Option<SinkReport> {
-        let (mut report, acknowledged) = self.report.borrow().clone()?;
+    async fn report(
+        &mut self,
+        streams: &Streams,
+        status: &Status,
+        elapsed: Option<Duration>,
+    ) -> Option<SinkReport> {
+        let (report, acknowledged) = self.report.borrow().clone()?;
         if let Some(elapsed) = elapsed {
             let records = report.records.saturating_sub(self.reported_records);
             self.reported_records = report.records;
             self.records_per_s = (records as f64 / elapsed.as_secs_f64()).round() as u64;
         }
-        let next = acknowledged.number() + 1;
-        let oldest = streams.node.find(SearchKey::Scn(Scn(next))).await;
-        report.lag_ms = oldest
-            .ok()
-            .and_then(|found| timestamp::ms_since(found.committed_us))
-            .unwrap_or(0);
-
+        let oldest_us = committed_us(streams, acknowledged.number() + 1).await;
+        let mut lag_ms = oldest_us.and_then(timestamp::ms_since);
+        if !status.source.is_current() {
+            let mut unconfirmed_ms = status.source.complete_ago_ms();
+            if unconfirmed_ms.is_none() {
+                let newest_us = committed_us(streams, status.scn.number()).await;
+                unconfirmed_ms = newest_us.and_then(timestamp::ms_since);
+            }
+            lag_ms = lag_ms.max(unconfirmed_ms);
+        }
         Some(SinkReport {
+            lag_ms: lag_ms.unwrap_or(0),
             records_per_s: self.records_per_s,
+            verifications: *self.verifications.borrow(),
             ..report
         })
     }
+}
+
+/// Returns a time at which the source had committed nothing after this position.
+async fn current_as_of_us(streams: &Streams, status: &Status, position: Scn) -> Option<u64> {
+    if position.number() < status.scn.number() {
+        return committed_us(streams, position.number()).await;
+    }
+    let ago_ms = status.source.complete_ago_ms()?;
+    Some(timestamp::unix_ms().saturating_sub(ago_ms) * 1_000)
+}
+
+async fn committed_us(streams: &Streams, number: u64) -> Option<u64> {
+    let found = streams.node.find(SearchKey::Scn(Scn(number))).await;
+    Some(found.ok()?.committed_us).filter(|us| *us > 0)
 }
 
 /// Checks a sink's destination without changing it.

@@ -12,6 +12,7 @@ use kingbus_base::types::NodeId;
 use kingbus_binlog::scn::Scn;
 use kingbus_cdc::StreamOptions;
 use kingbus_platform::tasks::{Restarts, catch_panic};
+use kingbus_schema::History;
 use kingbus_sink::comparison::Swept;
 use kingbus_sink::worker::{Assignment, Facts, Input, Output, TICK_MS};
 use kingbus_sink::{Config, TopicState, Worker, known_topics};
@@ -55,6 +56,9 @@ struct Runner {
     calling: Operation<Input>,
     /// A load or a sweep.
     comparing: Operation<Input>,
+    /// Loading the schema history can take longer than the lease, so it runs beside the worker.
+    loading_history: Operation<Option<Arc<History>>>,
+    history: Option<Arc<History>>,
     /// Why the destination's call is slow. It is closed while there is none.
     stalls: watch::Receiver<String>,
 }
@@ -94,6 +98,8 @@ impl Runner {
             opening: None,
             calling: None,
             comparing: None,
+            loading_history: None,
+            history: None,
             stalls: watch::Sender::default().subscribe(),
         }
     }
@@ -124,10 +130,15 @@ impl Runner {
             changed = self.link.observed.changed(), if self.is_supervised => {
                 self.is_supervised = changed.is_ok();
                 let (stored, facts) = self.link.observed.borrow().clone();
-                self.worker.inform(facts);
+                self.refresh_history(&stored);
+                self.worker.inform(Facts { history: self.history.clone(), ..facts });
                 Input::Observed(changed.ok().map(|()| stored))
             }
             input = finish(&mut self.proposing) => input,
+            history = finish(&mut self.loading_history) => {
+                self.history = history;
+                Input::Tick
+            }
             // It comes before the result of the call that has noticed it.
             Some(state) = async { self.topic_states.as_mut()?.recv().await } => Input::Topic(state),
             input = finish(&mut self.calling) => input,
@@ -147,6 +158,17 @@ impl Runner {
             Ok(()) = self.stalls.changed(), if is_calling => Input::Stalled(self.stalls.borrow().clone()),
             Some(events) = async { Some(events?.next().await) } => Input::Events(events),
             () = sleep(Duration::from_millis(TICK_MS)) => Input::Tick,
+        }
+    }
+
+    fn refresh_history(&mut self, stored: &Assignment) {
+        if stored.delivery.stale.marks().next().is_none() {
+            self.history = None;
+        } else if self.loading_history.is_none() {
+            let Streams { tracker, node, .. } = self.link.streams.clone();
+            self.loading_history = Some(Box::pin(async move {
+                tracker.current(&node).await.unwrap_or_default()
+            }));
         }
     }
 

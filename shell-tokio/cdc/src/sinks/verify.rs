@@ -4,14 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kingbus_api::refusal::Refusal;
-use kingbus_api::sink_tables::{TableSet, TopicDifferences, VerifiedTable};
+use kingbus_api::sink_tables::{TableSet, TopicDifferences, VerifiedTable, VerifyResult};
+use kingbus_base::version::Version;
 use kingbus_binlog::scn::Scn;
 use kingbus_cdc::StreamOptions;
+use kingbus_log::state::cdc::CdcChange;
 use kingbus_schema::Name;
 use kingbus_sink::comparison::Swept;
 use kingbus_sink::verification::{self, Verification};
 use kingbus_sink::worker::{Assignment, TICK_MS};
-use kingbus_sink::{Config, RecordKind};
+use kingbus_sink::{Config, RecordKind, requests};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::read_back::ReadBack;
@@ -23,12 +25,28 @@ const LAG_TIMEOUT: Duration = Duration::from_secs(60);
 /// For the table's next rows.
 const ROWS_TIMEOUT: Duration = Duration::from_secs(120);
 
-pub async fn verify(streams: &Streams, config: Config, table: Name) -> VerifiedTable {
+/// Makes the table stale if it differs, and fails if that cannot be stored.
+pub async fn verify(
+    streams: &Streams,
+    config: Arc<Config>,
+    table: Name,
+) -> Result<VerifiedTable, Refusal> {
     let name = TableSet::Table(table.clone()).to_string();
-    match compare(streams, Arc::new(config), table).await {
+    let verified = match compare(streams, config.clone(), table.clone()).await {
         Ok((differences, doubt)) => VerifiedTable::new(name, differences, doubt),
         Err(reason) => VerifiedTable::new(name, TopicDifferences::default(), Some(reason)),
+    };
+    if verified.result == VerifyResult::Different {
+        let node = &streams.node;
+        let version = Version(node.current_status().await?.cluster_version);
+        let stored = Assignment::of(&node.catalog().await?, &config.name);
+        if let Some(update) = stored.and_then(|one| requests::note_difference(&one, table, version))
+        {
+            node.change_cdc(CdcChange::UpdateSink(config.name.clone(), update))
+                .await?;
+        }
     }
+    Ok(verified)
 }
 
 async fn compare(

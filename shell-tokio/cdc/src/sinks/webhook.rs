@@ -200,6 +200,7 @@ fn large_request_is_signed_outside_the_sinks_task() {
             table: Arc::default(),
             partition: Partition::ByKey,
             is_dead_letter: false,
+            rejection: None,
         }),
         kind: RecordKind::Upsert,
         scn: Default::default(),

@@ -14,6 +14,11 @@ pub fn now() -> String {
     text(now.unwrap_or_default().as_micros() as u64)
 }
 
+/// Returns the current time in Unix milliseconds.
+pub fn unix_ms() -> u64 {
+    ms_since(0).unwrap_or_default()
+}
+
 /// Returns the milliseconds since a time in Unix microseconds, or `None` if it is in the future.
 pub fn ms_since(us: u64) -> Option<u64> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);

@@ -112,6 +112,7 @@ pub(crate) async fn snapshot(
         return Err(BELONGS_TO_SINK.into());
     }
     let (stored, config) = sink_details::load(&port, &name).await?;
+    config.require_copy()?;
     streams.check_snapshot(&job, config.stream.clone()).await?;
     let history = port
         .tracker

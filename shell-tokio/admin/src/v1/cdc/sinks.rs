@@ -15,6 +15,7 @@ use kingbus_api::refusal::Refusal;
 use kingbus_api::sink_settings::SinkSettings;
 use kingbus_api::sink_tables::{TableSet, VerifiedTable};
 use kingbus_api::stream_position::{Job, Progress, StreamPosition};
+use kingbus_base::version::Version;
 use kingbus_binlog::scn::Scn;
 use kingbus_cdc_runtime::changes::Streams;
 use kingbus_cdc_runtime::sinks;
@@ -26,7 +27,8 @@ use kingbus_schema::{Selection, SourceTraits};
 use kingbus_sink::needs::Needs;
 use kingbus_sink::worker::TICK_MS;
 use kingbus_sink::{
-    Config, LEASE_MS, TRANSIT_MS_MAX, check_name, hidden, initialize, merge, requests, risks,
+    Config, LEASE_MS, TRANSIT_MS_MAX, check_name, hidden, initialize, initialize_copy, merge,
+    requests, risks,
 };
 use tokio::time::{Instant, sleep, timeout};
 
@@ -66,6 +68,7 @@ pub(crate) async fn create(port: &Port, new: NewSink) -> Result<SinkDetails, Fai
     check_name(&name)?;
     let mut settings = merge(&SinkSettings::default(), &settings)?;
     initialize(&mut settings);
+    initialize_copy(&mut settings, snapshot, cluster_version(port).await?);
     let generates = settings.url.is_some() && settings.secret.is_none();
     let generated = generates.then(|| settings.secret.insert(random_key()).clone());
     let (definition, config) = define(port, &name, settings).await?;
@@ -207,10 +210,11 @@ pub(crate) async fn verify(
         return Err("table: give one table, as DATABASE.TABLE".into());
     };
     let (_, config) = load(&port, &name).await?;
+    config.require_copy()?;
     require_query_server(&port).await?;
     slot.remove_deadline();
     Ok(Json(
-        sinks::verify(&port.streams().await?, config, table).await,
+        sinks::verify(&port.streams().await?, Arc::new(config), table).await?,
     ))
 }
 
@@ -227,6 +231,7 @@ pub(crate) async fn repair(
 ) -> Result<Json<Done>, Failure> {
     let tables = stale_selection(&body)?;
     let (stored, config) = load(&port, &name).await?;
+    config.require_copy()?;
     require_query_server(&port).await?;
     let history = port
         .tracker
@@ -288,7 +293,14 @@ pub(crate) async fn define(
     if settings.mask_columns.is_some() {
         settings.mask_key.get_or_insert_with(random_key);
     }
-    Ok(sinks::define(name, settings, &port.keys).await?)
+    let (definition, config) = sinks::define(name, settings, &port.keys).await?;
+    config.check_version(cluster_version(port).await?)?;
+    Ok((definition, config))
+}
+
+async fn cluster_version(port: &Port) -> Result<Version, Refusal> {
+    let status = port.node().await?.current_status().await?;
+    Ok(Version(status.cluster_version))
 }
 
 async fn require_query_server(port: &Port) -> Result<(), Refusal> {
@@ -345,6 +357,7 @@ async fn checkpoint(
 ) -> Result<Checkpoint, Refusal> {
     streams.executed_through(position.scn).await?;
     if let Some(config) = snapshot {
+        config.require_copy()?;
         streams
             .check_snapshot(&Job::default(), config.stream.clone())
             .await?;

@@ -66,7 +66,7 @@ impl Queue {
         let own = message
             .headers
             .iter()
-            .map(|(name, value)| (*name, &value[..]));
+            .map(|(name, value)| (&**name, &value[..]));
         // SAFETY: each argument has the C type that its tag requires. The library copies the key and the
         // headers' bytes, and takes over `headers` only on success. `values` keeps the value alive.
         unsafe {

@@ -158,9 +158,7 @@ impl Session {
         }
         let bytes_max = self.connector.config.producer.record_bytes_max;
         for (index, record) in records.iter().enumerate() {
-            let bytes = record.bytes();
-            if bytes > bytes_max {
-                let text = format!("it has {bytes} bytes, but --max-record-size is {bytes_max}");
+            if let Some(text) = record.objection(bytes_max) {
                 return Err((index, Failure::Rejected(text)));
             }
             let repeats_route = index > 0 && Arc::ptr_eq(&records[index - 1].route, &record.route);

@@ -178,6 +178,15 @@ pub(super) fn missing_sweep(settings: &SinkSettings) -> Option<&'static str> {
 
 fn repair_advice(status: &SinkStatus, settings: &SinkSettings) -> String {
     let sink = &status.name;
+    if settings.outbox == Some(true) {
+        return format!(
+            "Events may be missing. To send them again, run `kingbus sinks reset {sink} --after POSITION`. \
+             Then run `kingbus sinks ack {sink}`.\n"
+        );
+    }
+    if status.report.is_repairing {
+        return "The sink repairs them automatically.\n".to_owned();
+    }
     let has = |reason| status.tables.iter().any(|one| one.reason == Some(reason));
     let mut text = format!("To read the stale tables again, run `kingbus sinks repair {sink}`.\n");
     if let Some(option) = missing_sweep(settings) {

@@ -63,7 +63,9 @@ impl VerifyArgs {
                     printable(&first.table)
                 );
             }
-            bail!("{different} table(s) differ from their topics. To repair one, run {repair}.");
+            bail!(
+                "{different} table(s) differ from their topics, and are stale. To repair one, run {repair}."
+            );
         }
         require_checked(unchecked)
     }
@@ -93,7 +95,15 @@ pub(super) fn dry_run(sink: &Named, patterns: Option<&str>) -> Result<()> {
         all.iter()
             .map(|table| describe(table) + &consequence(table)),
     );
-    done(&(text + "Nothing was sent."), json!({ "tables": all }))?;
+    let end = if all
+        .iter()
+        .any(|table| table.result == VerifyResult::Different)
+    {
+        "Nothing was sent. A table that differs is stale, so --on-stale applies to it."
+    } else {
+        "Nothing was sent."
+    };
+    done(&(text + end), json!({ "tables": all }))?;
     require_checked(all.iter().filter(|table| table.reason.is_some()).count())
 }
 
