@@ -46,7 +46,8 @@ pub enum TableError {
     HiddenColumnMissing { database: String, table: String },
     #[error(
         "{table} may have the rows of {excluded}, which is excluded. In the tables of the sink or token, add \
-         '!{table}' to exclude it too, or '{table}' to deliver it"
+         '!{table}' to exclude it too, or '{table}' to deliver it. If nothing but its name selects \
+         it, remove the exclusion instead"
     )]
     RelativeOfExcluded { table: String, excluded: String },
     #[error("{0}")]

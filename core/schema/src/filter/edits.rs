@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 
 use super::pattern::{Glob, parse, split_list};
-use super::{InvalidPattern, Selection, TablePattern, Treatment};
+use super::{InvalidPattern, Selection, Treatment, shadow};
 use crate::{History, Name};
 
 impl Selection {
     /// Returns the tables and columns that `old` hides, and of which this selection delivers more without
     /// naming them. The binlog and the archive can have some that the history does not, so each old pattern
-    /// also counts as a name, unless it is a typo.
+    /// also counts as a name, unless it is a typo. It does even if its tables are no longer selected, since
+    /// the next edit could add them again.
     pub fn revealed_since(
         &self,
         old: &Selection,
@@ -22,7 +23,7 @@ impl Selection {
         });
         let mut revealed = BTreeSet::new();
         let mut check = |name: &Name, columns: &[&str]| {
-            if !new.wants(&name.0, &name.1) {
+            if new.excludes(&name.0, &name.1) {
                 return;
             }
             let is_excluded = |by: &Selection| {
@@ -41,9 +42,11 @@ impl Selection {
                 }
             }
         };
-        for (name, columns) in history.tables() {
+        let selected = history.tables().filter(|(name, _)| new.wants(&name.0, &name.1));
+        for (name, columns) in selected {
             check(name, &columns.unwrap_or_default());
         }
+        let shadows = shadow::exclusions();
         let typos = old.misspelled(history, &Selection::default());
         let columns = (old.columns.iter()).map(|rule| match rule.treatment {
             Treatment::Include => (&rule.table, Some(Glob::any())),
@@ -54,33 +57,19 @@ impl Selection {
                 Some(column) => format!("{}.{}", tables.text(), column.filled("*")),
                 None => tables.text(),
             };
-            if typos.contains(&text) || typos.contains(&tables.text()) {
+            let is_of_shadows = column.is_none() && shadows.split(',').any(|one| one[1..] == text);
+            if is_of_shadows || typos.contains(&text) || typos.contains(&tables.text()) {
                 continue;
             }
-            for name in new.examples_of(tables) {
-                let columns = column.iter().flat_map(|column| {
-                    let listed =
-                        (new.rules_of(&name)).filter_map(|rule| column.overlap(&rule.column));
-                    listed.chain([column.filled("*")])
-                });
-                let columns = Vec::from_iter(columns);
-                check(&name, &Vec::from_iter(columns.iter().map(String::as_str)));
-            }
+            let name = (tables.database.filled("*"), tables.table.filled("*"));
+            let columns = column.iter().flat_map(|column| {
+                let listed = (new.rules_of(&name)).filter_map(|rule| column.overlap(&rule.column));
+                listed.chain([column.filled("*")])
+            });
+            let columns = Vec::from_iter(columns);
+            check(&name, &Vec::from_iter(columns.iter().map(String::as_str)));
         }
         revealed
-    }
-
-    /// Returns names, with `*` for any text, that stand for the selected tables which a pattern matches.
-    fn examples_of(&self, pattern: &TablePattern) -> BTreeSet<Name> {
-        let own = (pattern.database.filled("*"), pattern.table.filled("*"));
-        if self.wants(&own.0, &own.1) {
-            return [own].into();
-        }
-        let shared = self.included.iter().filter_map(|included| {
-            let database = pattern.database.overlap(&included.database)?;
-            Some((database, pattern.table.overlap(&included.table)?))
-        });
-        shared.collect()
     }
 
     /// Parses a list of table patterns and column patterns, for [`hides`](Self::hides).
@@ -152,14 +141,14 @@ mod tests {
             (column, select("", "d.t.ssn"), all(), "t.ssn"),
             (column, select("", "d.t.ss*"), all(), "t.ss*"),
             (column, select("", "*.*.ssn"), all(), "*.ssn"),
-            (column, select("", "*.*.ssn"), select("d.t", ""), "t.ssn"),
+            (column, select("", "*.*.ssn"), select("d.t", ""), "*.ssn"),
             (column, listed("d.t.id"), all(), "t.*"),
             (column, listed("d.t.id"), listed("d.t.id,d.t.s*"), "t.s*"),
             (table, select("", "d.t.ssn"), all(), "t.ssn"),
             (table, select("!d.t", ""), all(), "t."),
             (table, select("!d.t*", ""), all(), "t*."),
-            (table, select("!d.t*", ""), select("d.*s", ""), "t*s."),
-            (table, select("!d.t*", ""), select("d.u*", ""), ""),
+            (table, select("!d.t*", ""), select("d.u", ""), "t*."),
+            (table, select(&shadow::exclusions(), ""), all(), ""),
         ] {
             let mut history = history();
             ddl(&mut history, 12, statement);
@@ -189,7 +178,8 @@ mod tests {
                 "t.ssn",
             ),
             (select("", "d.t.ssn"), select("", "d.*.ssn"), "", ""),
-            (select("", "d.t.ssn"), select("d.u", ""), "", ""),
+            (select("", "d.t.ssn"), select("d.u", ""), "t.ssn", "t.ssn"),
+            (select("", "d.t.ssn"), select("d.u", "d.t.ssn"), "", ""),
             (select("", "d.t.ssn"), select("d.t", ""), "t.ssn", "t.ssn"),
             (select("", "d.t.ssn"), masked("d.t.ssn"), "t.ssn", "t.ssn"),
             (masked("d.t.ssn"), masked("d.t.ssn=x"), "", ""),

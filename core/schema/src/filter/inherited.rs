@@ -24,8 +24,11 @@ impl Selection {
     /// Returns the excluded table that this one was renamed or copied from, or will be renamed to, unless
     /// an inclusion names this one without wildcards.
     pub fn excluded_relative(&self, table: &Name) -> Option<Name> {
-        if self.excluded.is_empty() || self.names_table(table) {
+        if self.excluded.is_empty() {
             return None;
+        }
+        if self.names_table(table) {
+            return self.displaced_by(table);
         }
         self.excluded_ancestor(table, self.renamed_until)
             .or_else(|| self.excluded_successor(table))
@@ -34,7 +37,10 @@ impl Selection {
     /// Returns the excluded table that has taken this one's place or exchanged a partition with it, if this
     /// one was permitted until then. Its readers would not notice that they no longer get its rows.
     pub fn displaced_by(&self, table: &Name) -> Option<Name> {
-        if self.excluded.is_empty() || self.names_table(table) || !self.wants(&table.0, &table.1) {
+        // A name that no wildcard makes redundant was listed for the table's earlier rows.
+        let is_confirmed = self.names_table(table)
+            && (self.included.iter()).any(|one| one.literal().is_none() && one.matches(&table.0, &table.1));
+        if self.excluded.is_empty() || is_confirmed || !self.wants(&table.0, &table.1) {
             return None;
         }
         let excluded = self.excluded_ancestor(table, self.renamed_until)?;
@@ -59,10 +65,8 @@ impl Selection {
         let mut pending = vec![table];
         while let Some(name) = pending.pop() {
             for (parent, _) in self.renames.parents(name, until) {
-                if shadow::originals(&parent.1).any(|original| original == name.1) {
-                    continue;
-                }
-                if self.excludes(&parent.0, &parent.1) {
+                let is_shadow = shadow::originals(&parent.1).any(|original| original == name.1);
+                if self.excludes(&parent.0, &parent.1) && !is_shadow {
                     return Some(parent.clone());
                 }
                 if seen.insert(parent) {
@@ -428,14 +432,15 @@ mod tests {
             replace,
             "RENAME TABLE orders TO x; CREATE TABLE orders LIKE cards",
             "DROP TABLE cards; RENAME TABLE orders TO cards; RENAME TABLE cards TO orders",
+            "RENAME TABLE cards TO _orders_new; RENAME TABLE orders TO x, _orders_new TO orders",
             &format!("{made_like_it}; {replace}"),
             &format!("{made_like_it}; {exchange}"),
         ] {
             let history = history_after(script);
-            for tables in ["!d.cards", "!d.card*"] {
+            for tables in ["!d.cards", "!d.card*", "d.orders,!d.cards"] {
                 let rules = selection(tables, "", &history, u64::MAX);
                 assert!(!rules.permits("d", "orders"), "{script}");
-                assert!(rules.displaced_by(&name("orders")).is_some(), "{script}");
+                assert!(rules.displaced_by(&name("orders")).is_some(), "{tables}: {script}");
             }
             let named = selection("d.*,d.orders,!d.cards", "", &history, u64::MAX);
             assert!(named.permits("d", "orders"), "{script}");
