@@ -124,6 +124,9 @@ pub struct RowHistory {
     /// A former name of the table in the searched range. The changes under that name are left out.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub renamed_from: Option<String>,
+    /// Whether a foreign key can change the table's rows without the source logging that.
+    #[serde(default)]
+    pub unlogged_cascades: bool,
     /// Whether the row index was used.
     pub indexed: bool,
     /// The row at the requested time.

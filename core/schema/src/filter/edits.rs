@@ -42,7 +42,9 @@ impl Selection {
                 }
             }
         };
-        let selected = history.tables().filter(|(name, _)| new.wants(&name.0, &name.1));
+        let selected = history
+            .tables()
+            .filter(|(name, _)| new.wants(&name.0, &name.1));
         for (name, columns) in selected {
             check(name, &columns.unwrap_or_default());
         }

@@ -39,7 +39,8 @@ impl Selection {
     pub fn displaced_by(&self, table: &Name) -> Option<Name> {
         // A name that no wildcard makes redundant was listed for the table's earlier rows.
         let is_confirmed = self.names_table(table)
-            && (self.included.iter()).any(|one| one.literal().is_none() && one.matches(&table.0, &table.1));
+            && (self.included.iter())
+                .any(|one| one.literal().is_none() && one.matches(&table.0, &table.1));
         if self.excluded.is_empty() || is_confirmed || !self.wants(&table.0, &table.1) {
             return None;
         }
@@ -440,7 +441,10 @@ mod tests {
             for tables in ["!d.cards", "!d.card*", "d.orders,!d.cards"] {
                 let rules = selection(tables, "", &history, u64::MAX);
                 assert!(!rules.permits("d", "orders"), "{script}");
-                assert!(rules.displaced_by(&name("orders")).is_some(), "{tables}: {script}");
+                assert!(
+                    rules.displaced_by(&name("orders")).is_some(),
+                    "{tables}: {script}"
+                );
             }
             let named = selection("d.*,d.orders,!d.cards", "", &history, u64::MAX);
             assert!(named.permits("d", "orders"), "{script}");

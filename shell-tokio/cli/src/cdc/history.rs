@@ -141,11 +141,22 @@ fn doubt(history: &RowHistory, has_end: bool) -> Option<String> {
                 .to_owned(),
         );
     }
+    let has_no_rows =
+        |change: &&RowChange| matches!(&*change.op, "statement" | "incident" | "unreadable");
     match &history.as_of {
         None if history.start_purged => Some(START_PURGED.to_owned()),
         None if let Some(name) = history.renamed_from.as_deref().map(printable) => Some(format!(
             "The table was renamed from {name}, and the changes under that name are not shown. Run this \
              command for {name} too."
+        )),
+        None if history.unlogged_cascades => Some(
+            "A foreign key cascades into this table, and the source does not log the rows that it changes. \
+             Check the history of the parent row too."
+                .to_owned(),
+        ),
+        None if let Some(change) = history.changes.iter().find(has_no_rows) => Some(format!(
+            "The binlog does not have all rows of {}, which may have changed this one.",
+            change.gtid
         )),
         Some(state) if state.uncertain => Some(
             "The row may have differed, because of DDL, a statement-format write, a partial row image or an \

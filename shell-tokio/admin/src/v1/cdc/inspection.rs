@@ -157,9 +157,10 @@ pub(crate) async fn history(
         let changes = &mut history.changes;
         changes.retain(|change| change.connection.is_none_or(|id| id == wanted));
     }
+    let known = port.tables(filter, privileges).await.unwrap_or_default();
+    history.unlogged_cascades = known.iter().any(|table| table.unlogged_cascades);
     if let Some(state) = &mut history.as_of {
-        let known = port.tables(filter, privileges).await.unwrap_or_default();
-        state.uncertain |= known.iter().any(|table| table.unlogged_cascades);
+        state.uncertain |= history.unlogged_cascades;
     }
     let renamed_from = schema.renames().renamed_within(&name, &wanted);
     Ok(Json(RowHistory {
