@@ -223,20 +223,25 @@ impl Job<'_> {
         }
         self.undo.extend(remove_temporary().into_iter().rev());
         let began_ms = self.world.now_ms();
-        for plan in plans.iter().cycle() {
-            plan.run(self.world)?;
-            if self.follow()? {
-                break;
-            }
-            self.execute(&remove_temporary())?;
-        }
+        let result = self.follow_any(&plans);
         let is_replica_of_nodes =
             own.is_some_and(|own| self.cluster.is_upstream_of(&self.seen, &own));
         if let Some(id) = self.seen.server_id().filter(|_| !is_replica_of_nodes)
             && self.world.now_ms() - began_ms >= KNOWN_REPLICA_MS_MIN
         {
             self.put_back()?;
-            self.world.perform(self.server, &Task::ForgetReplica(id))?;
+            return result.and(self.world.perform(self.server, &Task::ForgetReplica(id)));
+        }
+        result
+    }
+
+    fn follow_any(&mut self, connections: &[Plan]) -> Result<(), Error> {
+        for plan in connections.iter().cycle() {
+            plan.run(self.world)?;
+            if self.follow()? {
+                break;
+            }
+            self.execute(&remove_temporary())?;
         }
         Ok(())
     }

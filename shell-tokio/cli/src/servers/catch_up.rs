@@ -23,7 +23,7 @@ use crate::client::node_args::NodeArgs;
 use crate::client::polling::Poll;
 use crate::status::fetch_status;
 use crate::terminal::interrupt::{is_stopped, stop_after, stop_on_signal};
-use crate::terminal::output::done;
+use crate::terminal::output::{Incomplete, done};
 
 const UNFINISHED: &str = "A node or a server has not answered in time. If a server still has the channel \
     kingbus_catch_up, run this command again, and check that its own channel runs.";
@@ -90,7 +90,15 @@ impl CatchUpArgs {
             });
             Vec::from_iter(servers.iter().zip(ended))
         });
-        report(&results, &catch_up.wanted)
+        report(&results, &catch_up.wanted)?;
+        let differs = |server: &&Server| status.differing_servers.contains_key(&server.to_string());
+        if let Some(server) = servers.iter().find(differs) {
+            bail!(Incomplete(format!(
+                "{server} has the transactions, but its rows may differ from the source's, so it should not \
+                 be promoted. See `kingbus candidates`."
+            )));
+        }
+        Ok(())
     }
 }
 
