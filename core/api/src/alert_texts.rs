@@ -324,9 +324,9 @@ impl Kind {
                 "source-differs",
                 Warning,
                 "The former source may have the only correct copy of those rows.",
-                "If it does not replicate, run `kingbus replicas attach HOST:PORT` for it. List the rows \
-                 with `kingbus replicas compare HOST:PORT`, and repair the source before you rebuild \
-                 anything.",
+                "Unless it replicates from kingbus, run `kingbus replicas attach HOST:PORT` for it. List the \
+                 rows with `kingbus replicas compare HOST:PORT`, and repair the source before you rebuild \
+                 anything. Take a new backup afterwards, since older ones can have the wrong rows.",
             ),
             Kind::CandidateDiffers => (
                 "candidate-differs",

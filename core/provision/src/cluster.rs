@@ -114,8 +114,13 @@ impl Cluster {
 
     /// Whether a server replicates from the nodes.
     pub fn feeds(&self, seen: &Observation) -> bool {
+        self.channel_of(seen).is_some()
+    }
+
+    /// Returns the channel with which it does.
+    pub fn channel_of<'a>(&self, seen: &'a Observation) -> Option<&'a Channel> {
         let mut channels = seen.channels.iter().flatten();
-        channels.any(|channel| self.is_upstream_of(seen, channel))
+        channels.find(|channel| self.is_upstream_of(seen, channel))
     }
 
     /// Whether a server that is no candidate may have the rows of abandoned transactions. A replica of the

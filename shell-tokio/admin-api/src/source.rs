@@ -96,9 +96,10 @@ pub struct NewComparison {
     #[cfg_attr(feature = "schema", schemars(with = "Option<String>"))]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub server_uuid: Option<Uuid>,
-    /// Whether the server replicates from kingbus.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub attached: bool,
+    /// The transactions that it has received from kingbus, if it replicates from there.
+    #[cfg_attr(feature = "schema", schemars(with = "Option<String>"))]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub retrieved: Option<GtidSet>,
 }
 
 /// Body of `POST /v1/source/accept-loss`.

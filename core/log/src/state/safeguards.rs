@@ -82,8 +82,8 @@ pub struct ComparisonResult {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ComparedServer {
     pub uuid: Uuid,
-    /// Whether it replicates from the nodes, and so has applied the transactions in their order.
-    pub is_attached: bool,
+    /// Whether it is [known](Safeguards::proves_order) to have applied the transactions in the stored order.
+    pub has_stored_order: bool,
 }
 
 /// Why a server's GTID set does not prove that it has the data. It is stored as it is.
@@ -144,6 +144,14 @@ impl Safeguards {
         self.missing_tables.get(server).map_or(&[], Vec::as_slice)
     }
 
+    /// Whether a replica of the nodes has the transactions that a source has applied too late where they
+    /// belong: it has written them itself, or has retrieved them from a node.
+    pub fn proves_order(&self, uuid: Uuid, retrieved: &GtidSet) -> bool {
+        let names = self.differing_tables.values().flatten();
+        let mut late = names.filter_map(|name| name.strip_prefix(ROWS_OF)?.parse::<GtidSet>().ok());
+        late.all(|gtids| retrieved.contains_set(&gtids.minus(&gtids.of_uuid(uuid))))
+    }
+
     pub(super) fn forget(&mut self, server: &Server) {
         self.maintenance.remove(server);
         self.quarantined.remove(server);
@@ -186,13 +194,13 @@ impl Safeguards {
         &mut self,
         source: &Server,
         result: &ComparisonResult,
-        is_attached: bool,
+        has_stored_order: bool,
     ) {
         let is_all_equal = result.is_complete && result.different.is_empty();
         if let Some(tables) = self.differing_tables.get_mut(source) {
             tables.retain(|name| {
                 !is_all_equal && !result.equal.contains(name)
-                    || !is_attached && name.starts_with(ROWS_OF)
+                    || !has_stored_order && name.starts_with(ROWS_OF)
             });
         }
     }
@@ -318,7 +326,7 @@ impl Catalog {
         let safeguards = &mut self.safeguards;
         safeguards.identify(server, seen.uuid, &known);
         safeguards.record_comparison(server, result);
-        safeguards.clear_equal_tables(&source, result, seen.is_attached);
+        safeguards.clear_equal_tables(&source, result, seen.has_stored_order);
         let Safeguards {
             differing_tables,
             differing_uuids,
@@ -540,8 +548,8 @@ fn only_a_replica_of_the_nodes_proves_the_stored_order() {
         is_complete: true,
         ..ComparisonResult::default()
     };
-    for (is_attached, left) in [(false, 1), (true, 0)] {
-        safeguards.clear_equal_tables(&source, &equal, is_attached);
+    for (has_stored_order, left) in [(false, 1), (true, 0)] {
+        safeguards.clear_equal_tables(&source, &equal, has_stored_order);
         assert_eq!(safeguards.differing_tables[&source].len(), left);
     }
 }

@@ -238,7 +238,9 @@ fn record(
         },
         complete,
         server_uuid: cluster.records_any_comparison.then_some(seen.uuid),
-        attached: cluster.records_any_comparison && cluster.feeds(&seen),
+        retrieved: (cluster.channel_of(&seen))
+            .filter(|_| cluster.records_any_comparison)
+            .map(|channel| channel.retrieved.clone()),
     };
     let address = candidate.as_ref().unwrap_or(server);
     client.call(&endpoints::RECORD_COMPARISON.of(address).body(&result))?;

@@ -330,9 +330,12 @@ pub(crate) async fn record_comparison(
     let server = server(&named).map_err(bad_request)?;
     let body = body.parse().map_err(bad_request)?;
     info!("request to record a comparison of {server} with the source");
+    let catalog = async { port.node().await?.applied_catalog().await };
+    let safeguards = catalog.await.map_err(node_refusal)?.safeguards;
     let seen = body.server_uuid.map(|uuid| ComparedServer {
         uuid,
-        is_attached: body.attached,
+        has_stored_order: (body.retrieved.as_ref())
+            .is_some_and(|retrieved| safeguards.proves_order(uuid, retrieved)),
     });
     let result = ComparisonResult {
         different: body.different.into_iter().collect(),
