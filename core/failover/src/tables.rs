@@ -17,7 +17,7 @@ use crate::servers::Watch;
 use crate::topology::Topology;
 use crate::view::View;
 
-/// The pause between two rounds, and the same while a table is missing.
+/// The pause between two rounds, and the same while a table is missing or a slice is unchecked.
 const INTERVAL_MS: u64 = 30_000;
 const RECHECK_MS: u64 = 5_000;
 
@@ -77,9 +77,7 @@ pub(crate) struct Comparison {
     absent: BTreeMap<ObjectName, u8>,
     /// An absent name that the candidate's lag may explain.
     pub(crate) awaited: Option<ObjectName>,
-    /// The slice of that listing.
-    slice: Slice,
-    /// In how many rounds nothing was absent.
+    /// In how many rounds in a row nothing was absent.
     complete_rounds: u32,
     /// The missing names, once a round has been conclusive.
     verdict: Option<Vec<String>>,
@@ -96,14 +94,6 @@ impl Comparison {
     ) {
         let is_new_round = self.round.replace(source.at) != Some(source.at);
         self.awaited = None;
-        // The slice has moved on while the server was unreachable, so the stored verdict has to stand.
-        if std::mem::replace(&mut self.slice, source.slice) != source.slice
-            && !self.absent.is_empty()
-        {
-            self.absent.clear();
-            self.verdict = None;
-            self.complete_rounds = 0;
-        }
         let listed = seen.and_then(|seen| Some((seen, seen.objects.as_ref()?)));
         let (Some((seen, names)), Some(expected)) = (listed, &source.names) else {
             self.absent.retain(|_, rounds| *rounds == ROUNDS);
@@ -134,19 +124,19 @@ impl Comparison {
         let missing: Vec<String> = confirmed
             .map(|(name, _)| printable(&name.to_string()))
             .collect();
-        let is_complete = self.is_settled();
-        if is_complete && is_new_round && !source.is_cut {
+        let is_complete = self.absent.is_empty() && self.awaited.is_none();
+        if !self.absent.is_empty() {
+            self.complete_rounds = 0;
+        } else if is_complete && is_new_round && !source.is_cut {
             self.complete_rounds = self.complete_rounds.saturating_add(1);
         }
-        // An earlier leader may have found a name in any slice.
-        let has_seen_all = self.verdict.is_some() || self.complete_rounds >= source.slice.count();
-        if !missing.is_empty() || is_complete && has_seen_all {
+        if !missing.is_empty() || is_complete && self.has_all_slices(source) {
             self.verdict = Some(missing);
         }
     }
 
-    fn is_settled(&self) -> bool {
-        self.absent.is_empty() && self.awaited.is_none()
+    fn has_all_slices(&self, source: &Listing) -> bool {
+        source.slice.count() == 1 && !source.is_cut || self.complete_rounds >= source.slice.count()
     }
 
     fn is_inconclusive(&self) -> bool {
@@ -204,13 +194,15 @@ impl Topology<'_> {
             return has_caught_up || age_ms >= CATCH_UP_MS_MAX;
         }
         let is_awaited = self.others().map(|(_, watch)| &watch.tables).any(|tables| {
-            let needs_recheck = !tables.absent.is_empty() && age_ms >= RECHECK_MS;
+            let is_unfinished = tables.awaited.is_none() && !tables.has_all_slices(listing);
+            let needs_recheck =
+                (!tables.absent.is_empty() || is_unfinished) && age_ms >= RECHECK_MS;
             tables.round == Some(listing.at) && (tables.is_inconclusive() || needs_recheck)
         });
         is_awaited || age_ms >= INTERVAL_MS || Some(listing.at) < requested_at
     }
 
-    /// Returns the names that a server lists next. A slice in which something is absent is repeated.
+    /// Returns the names that a server lists next. A slice is repeated until its result is clear.
     pub(crate) fn next_slice(&self, server: &Server) -> Slice {
         let Some(listing) = self.source_listing() else {
             return Slice::default();
@@ -222,7 +214,10 @@ impl Topology<'_> {
             return half;
         }
         let is_open = |(other, watch): (&Server, &Watch)| {
-            self.current(other).is_some() && !watch.tables.is_settled()
+            self.current(other).is_some_and(|seen| {
+                let is_delayed = seen.channels.iter().flatten().any(|one| one.delay_s > 0);
+                watch.tables.is_inconclusive() || watch.tables.awaited.is_some() && !is_delayed
+            })
         };
         if self.others().any(is_open) {
             listing.slice

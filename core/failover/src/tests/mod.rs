@@ -261,7 +261,7 @@ fn many_tables_are_compared_in_slices() {
     };
     let mut set = Fixture::new();
     let mut slices = Vec::new();
-    for _ in 0..9 {
+    for round in 0..15 {
         let stored = set.node.applied.executed.clone();
         let slice = set.reconciler.topology(&set.node.view()).next_slice(&db(1));
         slices.push(slice);
@@ -275,15 +275,15 @@ fn many_tables_are_compared_in_slices() {
         });
         set.see(2, |seen| {
             seen.privileges = ["REFERENCES".to_owned()].into();
-            seen.objects = Some([].into());
+            seen.objects = Some((round >= 8).then(|| table.clone()).into_iter().collect());
         });
+        // The table is absent in rounds 5 to 7. Its verdict stands until all four slices have been complete.
+        let view = set.node.view();
+        let missing = set.reconciler.topology(&view).missing_tables(&db(2));
+        assert_eq!(!missing.is_empty(), (7..11).contains(&round), "{round}");
     }
-    assert_eq!(slices[5..], [slices[2].next().next().next(); 4]);
-    let view = set.node.view();
-    assert_eq!(
-        set.reconciler.topology(&view).missing_tables(&db(2)),
-        ["a.t"]
-    );
+    assert_eq!(slices[5..8], [slices[2].next().next().next(); 3]);
+    assert_eq!(slices[8], slices[2]);
 }
 
 fn detach(seen: &mut Observation) {
