@@ -1,5 +1,7 @@
 //! Describes the stream, as its nodes report it.
 
+use std::collections::BTreeMap;
+
 use kingbus_api::failover::{CandidateStatus, CheckCode};
 use kingbus_api::input::bare_host;
 use kingbus_binlog::Flavor;
@@ -33,8 +35,8 @@ pub struct Cluster {
     /// Whether the source has `binlog_row_metadata = FULL`, if that is known.
     pub logs_column_names: Option<bool>,
     pub candidates: Vec<CandidateStatus>,
-    /// The servers that a comparison has found to differ, whether or not they are candidates.
-    pub differing: Vec<Uuid>,
+    /// The servers that a comparison has found to differ, by address, whether or not they are candidates.
+    pub differing: BTreeMap<String, Uuid>,
     /// Whether it can record the comparison of a server that is no candidate.
     pub records_any_comparison: bool,
 }
@@ -109,7 +111,8 @@ impl Cluster {
 
     /// Whether a server is known to differ, also under another address.
     pub(crate) fn differs(&self, server: &Server, seen: &Observation) -> bool {
-        self.known_difference(server).is_some() || self.differing.contains(&seen.uuid)
+        self.known_difference(server).is_some()
+            || self.differing.values().any(|uuid| *uuid == seen.uuid)
     }
 
     /// Whether a server replicates from the nodes.

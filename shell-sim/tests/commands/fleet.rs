@@ -270,7 +270,7 @@ impl Fleet {
             node_count: 1,
             logs_column_names: Some(true),
             candidates: self.candidates.keys().map(candidate).collect(),
-            differing: Vec::new(),
+            differing: Default::default(),
             records_any_comparison: true,
         }
     }

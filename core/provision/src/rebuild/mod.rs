@@ -258,6 +258,7 @@ impl Rebuild {
         let may_differ = self.attach.as_candidate || uuid.is_some();
         let has_result = target.is_candidate()
             || cluster.differs(server, seen)
+            || cluster.differing.contains_key(&server.to_string())
             || may_differ && !cluster.abandoned.is_empty();
         // This counts as an equal comparison, and would also clear the source, whose rows a backup or
         // another donor may not have.

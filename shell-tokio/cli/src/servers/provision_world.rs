@@ -145,7 +145,7 @@ impl ProvisionWorld {
                 .as_ref()
                 .map(|schema| schema.names == NameOrigin::Binlog),
             candidates: failover.candidates,
-            differing: status.differing_servers.values().copied().collect(),
+            differing: status.differing_servers.clone(),
             records_any_comparison: status.cluster_version >= DIFFERENCES_VERSION.0,
         })
     }
