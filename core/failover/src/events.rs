@@ -116,7 +116,11 @@ impl<'a> Topology<'a> {
             return None;
         };
         let shown = due.iter().take(SHOWN_MAX);
-        let mut statements = Vec::from_iter(shown.map(|one| printable(&one.alter("ENABLE"))));
+        let mut statements = Vec::from_iter(
+            shown
+                .flat_map(|one| one.alter("ENABLE"))
+                .map(|text| printable(&text)),
+        );
         if !events.is_scheduler_on {
             statements.push("SET GLOBAL event_scheduler = ON".to_owned());
         }

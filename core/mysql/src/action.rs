@@ -195,7 +195,7 @@ impl Action {
                 change_source(channel, dialect, store, login_options(dialect, store))
             }
             Action::Remove(name) => format!("RESET {replica} ALL{}", dialect.channel(name)),
-            Action::EnableEvent(event) => event.alter("ENABLE"),
+            Action::EnableEvent(event) => return event.alter("ENABLE"),
             Action::RotateBinlog => "FLUSH LOCAL BINARY LOGS".to_owned(),
             Action::ElectPrimary(uuid) => {
                 format!("SELECT group_replication_set_as_primary('{uuid}')")

@@ -1,4 +1,4 @@
-//! Lists scheduled events, and changes their status without changing their definer.
+//! Lists scheduled events, and changes their status without changing their definer or their collation.
 
 use kingbus_base::sql::identifier;
 use kingbus_log::state::source_events::EventName;
@@ -11,7 +11,7 @@ use crate::observation::Observation;
 pub const EVENTS_MAX: usize = 10_000;
 
 pub(crate) const ALL_EVENTS: &str = "SELECT EVENT_SCHEMA, EVENT_NAME, DEFINER, STATUS, \
-    @@GLOBAL.event_scheduler FROM information_schema.events";
+    CHARACTER_SET_CLIENT, COLLATION_CONNECTION, @@GLOBAL.event_scheduler FROM information_schema.events";
 
 /// The scheduled events of a server.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,6 +26,8 @@ pub struct Event {
     /// `user@host`, or a role.
     pub definer: String,
     pub status: EventStatus,
+    /// The `character_set_client` and the `collation_connection` with which its body runs.
+    pub charset: [String; 2],
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,13 +43,23 @@ impl Events {
     pub(crate) fn parse(rows: &[Vec<String>]) -> Option<Events> {
         let mut events = Events::default();
         for row in rows {
-            let [database, name, definer, status, scheduler] = row.as_slice() else {
+            let [
+                database,
+                name,
+                definer,
+                status,
+                client,
+                collation,
+                scheduler,
+            ] = row.as_slice()
+            else {
                 return None;
             };
             events.is_scheduler_on = scheduler == "ON";
             events.all.push(Event {
                 name: (database.clone(), name.clone()),
                 definer: definer.clone(),
+                charset: [client.clone(), collation.clone()],
                 status: match status.as_str() {
                     "ENABLED" => EventStatus::Enabled,
                     "DISABLED" => EventStatus::Disabled,
@@ -60,15 +72,28 @@ impl Events {
 }
 
 impl Event {
-    /// Returns the statement that applies a clause such as `ENABLE`. Without `DEFINER`, the account that
-    /// runs it would become the definer.
-    pub fn alter(&self, clause: &str) -> String {
+    /// Returns the statements that apply a clause such as `ENABLE`. The event would otherwise get the
+    /// account and the character set of the session.
+    pub fn alter(&self, clause: &str) -> Vec<String> {
         let definer = match self.definer.rsplit_once('@').unwrap_or((&self.definer, "")) {
             (role, "") => identifier(role),
             (user, host) => format!("{}@{}", identifier(user), identifier(host)),
         };
         let [database, name] = [&self.name.0, &self.name.1].map(|name| identifier(name));
-        format!("ALTER DEFINER = {definer} EVENT {database}.{name} {clause}")
+        let alter = format!("ALTER DEFINER = {definer} EVENT {database}.{name} {clause}");
+        let [client, collation] = self.charset.each_ref().map(|name| identifier(name));
+        // The server would misread other names in the event's character set.
+        let client = if alter.is_ascii() {
+            &*client
+        } else {
+            "utf8mb4"
+        };
+        vec![
+            format!("SET character_set_client = {client}, collation_connection = {collation}"),
+            alter,
+            "SET character_set_client = utf8mb4, collation_connection = utf8mb4_general_ci"
+                .to_owned(),
+        ]
     }
 }
 

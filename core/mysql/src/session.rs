@@ -226,7 +226,11 @@ impl Session<'_> {
         let rows = self.rows(&format!("{ALL_EVENTS} WHERE STATUS = 'ENABLED'"))?;
         let events = Events::parse(&rows)
             .ok_or_else(|| SessionError::unreadable(self.server, "its events"))?;
-        Ok(events.all.iter().map(|one| one.alter(&clause)).collect())
+        Ok(events
+            .all
+            .iter()
+            .flat_map(|one| one.alter(&clause))
+            .collect())
     }
 
     /// Keeps every other command from changing the server, until this session ends. A session can take the

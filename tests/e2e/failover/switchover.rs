@@ -169,7 +169,7 @@ fn slow_events_that_ran_on_the_source_run_on_its_successor() {
         "CREATE DATABASE jobs",
         "CREATE USER jobs",
         "GRANT ALL ON jobs.* TO jobs",
-        "SET sql_mode = 'PIPES_AS_CONCAT'",
+        "SET sql_mode = 'PIPES_AS_CONCAT', character_set_client = latin1, collation_connection = latin1_bin",
         &event("`it's nightly`", "ENABLE"),
         &event("cleanup", "DISABLE"),
         &event("report", "ENABLE"),
@@ -187,8 +187,8 @@ fn slow_events_that_ran_on_the_source_run_on_its_successor() {
 
     let enabled = |at: usize| {
         set.servers[at].rows::<String>(
-            "SELECT CONCAT_WS(' ', EVENT_NAME, DEFINER, SQL_MODE) FROM information_schema.events \
-             WHERE STATUS = 'ENABLED'",
+            "SELECT CONCAT_WS(' ', EVENT_NAME, DEFINER, SQL_MODE, CHARACTER_SET_CLIENT, \
+             COLLATION_CONNECTION) FROM information_schema.events WHERE STATUS = 'ENABLED'",
         )
     };
     for (old, new) in [(0, 1), (1, 0)] {
@@ -197,7 +197,10 @@ fn slow_events_that_ran_on_the_source_run_on_its_successor() {
         wait::until("only the new source runs an event", || {
             (!enabled(new).is_empty() && enabled(old).is_empty()).then_some(())
         });
-        assert_eq!(enabled(new), ["it's nightly jobs@% PIPES_AS_CONCAT"]);
+        assert_eq!(
+            enabled(new),
+            ["it's nightly jobs@% PIPES_AS_CONCAT latin1 latin1_bin"]
+        );
         set.wait_cleared(&["events-disabled"]);
     }
 }

@@ -7,6 +7,7 @@ use super::{Fixture, promote, uuid};
 /// Observes the source with these events, and returns those to enable and the warning about the others.
 fn observe(set: &mut Fixture, server: u8, all: &[(&str, EventStatus)]) -> (Vec<String>, String) {
     let event = |(name, status): &(&str, EventStatus)| Event {
+        charset: ["latin1", "latin1_bin"].map(str::to_owned),
         name: ("jobs".to_owned(), (*name).to_owned()),
         definer: "app@%".to_owned(),
         status: *status,

@@ -279,8 +279,12 @@ fn many_tables_are_compared_in_slices() {
         });
         // The table is absent in rounds 5 to 7. Its verdict stands until all four slices have been complete.
         let view = set.node.view();
-        let missing = set.reconciler.topology(&view).missing_tables(&db(2));
-        assert_eq!(!missing.is_empty(), (7..11).contains(&round), "{round}");
+        let topology = set.reconciler.topology(&view);
+        assert_eq!(
+            !topology.missing_tables(&db(2)).is_empty(),
+            (7..11).contains(&round),
+            "{round}"
+        );
     }
     assert_eq!(slices[5..8], [slices[2].next().next().next(); 3]);
     assert_eq!(slices[8], slices[2]);
