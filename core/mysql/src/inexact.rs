@@ -5,6 +5,7 @@ use std::fmt;
 
 use kingbus_base::sql::identifier;
 
+use crate::generated::{LOAD_SETTINGS, session_dependent};
 use crate::{Observation, Session, SessionError, is_user_database, printable};
 
 const COLUMNS: &str =
@@ -48,15 +49,15 @@ pub enum Inexactness {
     Json,
     Members,
     FloatDefault,
-    /// A load computes stored generated columns again, in UTC.
-    TimeZone,
+    /// A load computes stored generated columns again, with its own settings.
+    Generated,
     /// The old row versions of a system-versioned table.
     History,
 }
 
 impl Session<'_> {
     /// Checks the tables that `is_wanted` selects. It reads those with JSON columns, or with generated ones
-    /// that depend on the time zone, up to the first value that would change.
+    /// that depend on the session, up to the first value that would change.
     pub fn inexact_columns(
         &mut self,
         seen: &Observation,
@@ -122,8 +123,8 @@ impl Session<'_> {
         }
     }
 
-    /// Returns the stored generated columns that would get another value in UTC. It can leave the session in
-    /// that time zone.
+    /// Returns the stored generated columns that would get another value. It can leave the session with the
+    /// settings of a load.
     pub fn recomputed_columns(
         &mut self,
         database: &str,
@@ -138,16 +139,14 @@ impl Session<'_> {
             rows => rows?.concat().into_iter().nth(1).unwrap_or_default(),
         };
         let mut found = Vec::new();
-        for (column, expression) in stored_with_time_zone(&create) {
-            let quoted = identifier(&column);
+        for (column, is_unchanged) in session_dependent(&create) {
             let name = [database.to_owned(), name.to_owned(), column];
             if !is_wanted(&name) {
                 continue;
             }
-            self.execute("SET SESSION time_zone = '+00:00'")?;
-            let query =
-                format!("SELECT 1 FROM {table} WHERE NOT ({quoted} <=> {expression}) LIMIT 1");
-            let reason = Inexactness::TimeZone;
+            self.execute(LOAD_SETTINGS)?;
+            let query = format!("SELECT 1 FROM {table} WHERE NOT ({is_unchanged}) LIMIT 1");
+            let reason = Inexactness::Generated;
             found.extend(
                 self.finds_row(&query)?
                     .then_some(InexactColumn { name, reason }),
@@ -200,63 +199,6 @@ pub fn has_empty_member(column_type: &str) -> bool {
         .any(|start| column_type.contains(start))
 }
 
-/// Returns the stored generated columns of a `SHOW CREATE TABLE` whose values may depend on the time zone,
-/// each with its expression in parentheses.
-fn stored_with_time_zone(create: &str) -> Vec<(String, &str)> {
-    let columns = Vec::from_iter(create.lines().filter_map(|line| {
-        let line = line
-            .strip_prefix("  ")
-            .filter(|line| line.starts_with('`'))?;
-        let (name, rest) = line.split_at(outside_quotes(line).next()?.0);
-        Some((name, rest, generation(rest)))
-    }));
-    let timestamps = columns
-        .iter()
-        .filter(|(_, rest, _)| rest.starts_with(" timestamp"));
-    let mut dependent = Vec::from_iter(timestamps.map(|(name, ..)| *name));
-    let mut found = Vec::new();
-    for (name, _, generation) in columns {
-        let Some((expression, rest)) = generation else {
-            continue;
-        };
-        let is_used = |input: &&str| *input == name || expression.contains(input);
-        if expression.contains("unix") || dependent.iter().any(is_used) {
-            dependent.push(name);
-            let name = name[1..name.len() - 1].replace("``", "`");
-            found.extend(rest.starts_with(" STORED").then_some((name, expression)));
-        }
-    }
-    found
-}
-
-/// Splits the definition of a generated column into its expression and what follows.
-fn generation(definition: &str) -> Option<(&str, &str)> {
-    const START: &str = " GENERATED ALWAYS AS ";
-    let (at, _) =
-        outside_quotes(definition).find(|(at, _)| definition[*at..].starts_with(START))?;
-    let (rest, mut depth) = (&definition[at + START.len()..], 0);
-    let (end, _) = outside_quotes(rest).find(|(_, c)| {
-        depth += i32::from(*c == '(') - i32::from(*c == ')');
-        depth == 0
-    })?;
-    rest.split_at_checked(end + 1)
-}
-
-/// Returns the characters that are neither in a string nor in a quoted name, with their offsets.
-fn outside_quotes(text: &str) -> impl Iterator<Item = (usize, char)> {
-    let (mut quote, mut is_escaped) = (None, false);
-    text.char_indices().filter(move |(_, c)| {
-        match quote {
-            _ if std::mem::take(&mut is_escaped) => {}
-            Some('\'') if *c == '\\' => is_escaped = true,
-            Some(end) => quote = Some(end).filter(|end| end != c),
-            None if matches!(c, '\'' | '`') => quote = Some(*c),
-            None => return true,
-        }
-        false
-    })
-}
-
 /// A number can keep its value and change its text, and a time the reverse.
 fn changed_document(name: &[String; 3]) -> String {
     let [database, table, column] = name.each_ref().map(|part| identifier(part));
@@ -296,7 +238,9 @@ impl fmt::Display for InexactColumn {
             Inexactness::Json => "numbers or times in JSON",
             Inexactness::Members => "ENUM or SET members such as emoji",
             Inexactness::FloatDefault => "a FLOAT default with more than six digits",
-            Inexactness::TimeZone => "generated in another time zone than UTC",
+            Inexactness::Generated => {
+                "generated in another time zone than UTC, or with other settings"
+            }
             Inexactness::History => "the history of a system-versioned table",
         };
         write!(f, "{} ({reason})", printable(&self.name.join(".")))
@@ -318,27 +262,4 @@ fn column_is_accepted_by_its_name_or_by_whole_wildcards() {
             "{pattern}"
         );
     }
-}
-
-#[test]
-fn generated_column_depends_on_the_time_zone_through_its_inputs() {
-    let create = r"CREATE TABLE `t` (
-  `e` enum(' GENERATED ALWAYS AS (`ts`) STORED') DEFAULT NULL,
-  `day``1` date GENERATED ALWAYS AS (cast(`ts` as date)) STORED COMMENT 'a) STORED',
-  `ts` timestamp NULL DEFAULT NULL,
-  `year` int GENERATED ALWAYS AS (year(`ts`)) VIRTUAL,
-  `label` text GENERATED ALWAYS AS (concat(_utf8mb4')\'',`year`)) STORED,
-  `copy` timestamp GENERATED ALWAYS AS (`at`) STORED NULL,
-  `tax` decimal(9,2) GENERATED ALWAYS AS ((`net` * 0.19)) STORED,
-  KEY `ts` (`ts`)
-)";
-    let expected = [
-        ("day`1", "(cast(`ts` as date))"),
-        ("label", r"(concat(_utf8mb4')\'',`year`))"),
-        ("copy", "(`at`)"),
-    ];
-    assert_eq!(
-        stored_with_time_zone(create),
-        expected.map(|(name, text)| (name.to_owned(), text))
-    );
 }

@@ -8,6 +8,7 @@
 mod action;
 mod conversation;
 mod events;
+mod generated;
 mod gtid_wait;
 mod inexact;
 mod objects;
@@ -22,6 +23,7 @@ mod shared_settings;
 pub use action::{Action, Dialect, StoreAccount, Threads};
 pub use conversation::{Change, ChangeError, Conversation, Next, Unobserved, Visit, VisitResult};
 pub use events::{EVENTS_MAX, Event, EventStatus, Events};
+pub use generated::LOAD_SETTINGS;
 pub use gtid_wait::GtidWait;
 pub use inexact::{InexactColumn, Inexactness, has_empty_member};
 pub use objects::Slice;

@@ -152,6 +152,39 @@ fn slow_generated_local_time_and_a_rounded_default_make_a_dump_inexact() {
 }
 
 #[test]
+fn slow_generated_columns_are_inexact_only_if_a_session_has_changed_them() {
+    for version in [Version::V8_4, Version::V5_7, Version::Maria11_8] {
+        let stage = Stage::start("backup-generated", version, "");
+        stage.write(&[
+            "CREATE TABLE shop.t (id INT PRIMARY KEY, at DATETIME(6), \
+             exact DECIMAL(30, 20) AS (id / 3) STORED, cents DECIMAL(9, 2) AS (id / 3) STORED, \
+             whole INT UNSIGNED AS (id / 2) STORED, f FLOAT AS (id / 7) STORED, \
+             d DOUBLE AS (id / 7) STORED, d2 DOUBLE(9, 2) AS (id / 7) STORED, \
+             text VARCHAR(40) AS (id / 3) STORED, day DATE AS (DATE(at)) STORED, \
+             micros BIGINT AS (MICROSECOND(at)) STORED)",
+            "INSERT INTO shop.t (id, at) VALUES (1, '2020-12-31 23:59:59.9'), (5, NULL), (1000001, NOW(6))",
+        ]);
+        stage.back_up("--method dump");
+        let server = stage.empty_server("restored");
+        server.run(&["SET GLOBAL div_precision_increment = 12"]);
+        let restore = format!("restore {} --from-backup --through latest", host(&server));
+        stage.operator.run(&restore).expect(0, "Verified");
+        let values = "SELECT GROUP_CONCAT(exact, text ORDER BY id) FROM shop.t";
+        assert_eq!(server.row::<String>(values), stage.source.row(values));
+
+        stage.write(&[
+            "SET div_precision_increment = 10",
+            "INSERT INTO shop.t (id) VALUES (2)",
+        ]);
+        let dump = format!("backups create --method dump {}", host(&stage.source));
+        stage
+            .operator
+            .run(&dump)
+            .expect(3, "shop.t.exact (generated");
+    }
+}
+
+#[test]
 fn slow_time_zones_with_one_abbreviation_differ() {
     for version in [Version::V8_4, Version::Maria10_11] {
         let mut stage = Stage::start("restore-zones", version, "");

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use kingbus_base::checksum::crc32c;
 use kingbus_base::sql::identifier;
 use kingbus_binlog::gtid::GtidSet;
-use kingbus_mysql::{Session, SessionError};
+use kingbus_mysql::{LOAD_SETTINGS, Session, SessionError};
 use kingbus_source::{Release, SESSION_SETUP};
 
 use super::DATABASE_START;
@@ -256,7 +256,7 @@ impl LoadFilter {
             let follows_accounts = self.has_accounts;
             self.has_accounts |= database == b"`mysql`\n";
             if !std::mem::replace(&mut self.is_after_header, true) {
-                out.extend(SQL_MODE.bytes());
+                out.extend(session().bytes());
             }
             if follows_accounts {
                 self.activate(out);
@@ -325,6 +325,10 @@ impl LoadFilter {
     }
 }
 
+fn session() -> String {
+    format!("{SQL_MODE}{LOAD_SETTINGS};\n")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -351,9 +355,10 @@ mod tests {
     fn gtids_are_dropped_only_where_the_tool_writes_them() {
         let gtids = format!("{MYSQL_GTIDS}/*!80000 '+'*/ 'a:1-5,\nb:1';\n");
         let data = format!("{DATABASE_START}`d`\n{gtids}{LATE_GTIDS}\n");
+        let settings = session();
         assert_eq!(
             filtered(&format!("{gtids}{data}{gtids}")),
-            format!("{SQL_MODE}{data}\nACTIVATE;\n")
+            format!("{settings}{data}\nACTIVATE;\n")
         );
     }
 
@@ -364,9 +369,10 @@ mod tests {
             format!("{INSERT}(-0,` VALUES ({zero},-0.5,'\\',-0,\\\\',{zero}),(1e-0,{zero});\n")
         };
         let routine = format!("DELIMITER ;;\n{}DELIMITER ;\n", rows("-0"));
+        let settings = session();
         assert_eq!(
             filtered(&format!("{start}{routine}{}", rows("-0"))),
-            format!("{SQL_MODE}{start}{routine}{}\nACTIVATE;\n", rows("-0e0"))
+            format!("{settings}{start}{routine}{}\nACTIVATE;\n", rows("-0e0"))
         );
     }
 
@@ -374,9 +380,10 @@ mod tests {
     fn accounts_are_activated_once_after_their_database() {
         let [a, mysql, z] =
             ["a", "mysql", "z"].map(|name| format!("{DATABASE_START}`{name}`\nDO 1;\n"));
+        let settings = session();
         assert_eq!(
             filtered(&format!("{a}{mysql}{z}{mysql}{a}")),
-            format!("{SQL_MODE}{a}{mysql}ACTIVATE;\n{z}{mysql}{a}\n")
+            format!("{settings}{a}{mysql}ACTIVATE;\n{z}{mysql}{a}\n")
         );
     }
 

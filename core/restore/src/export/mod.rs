@@ -10,7 +10,7 @@ use std::fmt::Write as _;
 use kingbus_base::reader::Reader;
 use kingbus_base::sql::identifier;
 use kingbus_cdc::snapshot::read_row;
-use kingbus_mysql::{InexactColumn, has_empty_member};
+use kingbus_mysql::{InexactColumn, LOAD_SETTINGS, has_empty_member};
 use kingbus_rows::sql;
 use kingbus_schema::Name;
 use kingbus_source::Release;
@@ -99,7 +99,7 @@ impl Export {
         let mut export = Export {
             start: format!(
                 "-- Tables exported by kingbus restore. This file creates them, and fails if one exists.\n\
-                 SET NAMES utf8mb4;\nSET time_zone = '+00:00', foreign_key_checks = 0, autocommit = 1;\n\
+                 SET NAMES utf8mb4;\n{LOAD_SETTINGS};\nSET foreign_key_checks = 0, autocommit = 1;\n\
                  SET @kingbus_exists = 0;\n\
                  {SQL_MODE}"
             ),
@@ -150,7 +150,9 @@ impl Export {
         );
         let _ = writeln!(
             export.end,
-            "SET SESSION {read_only} = 0, foreign_key_checks = 1, time_zone = DEFAULT, sql_mode = DEFAULT;"
+            "SET SESSION {read_only} = 0, foreign_key_checks = 1, time_zone = DEFAULT, sql_mode = DEFAULT, \
+             div_precision_increment = DEFAULT, lc_time_names = DEFAULT, default_week_format = DEFAULT \
+             /*!50700 , block_encryption_mode = DEFAULT */;"
         );
         Ok(export)
     }
