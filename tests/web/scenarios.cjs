@@ -57,11 +57,16 @@ async function sinks(ui, webhook) {
   await click('Add a sink');
   await dialog.getByLabel('Name').fill('orders');
   await dialog.getByLabel('webhook URL').fill(webhook);
+  await dialog.getByLabel('Tables').fill('orders');
+  await dialog.getByRole('button', { name: 'Add', exact: true }).click();
+  await ui.sees(dialog, 'Tables: ');
+  await dialog.getByLabel('Tables').fill('');
   await ui.confirm('Add', 'signing secret');
   await click('Pause');
   await ui.confirm('Pause', 'is paused');
   await ui.sees(ui.row('orders'), 'Paused', '0 transactions');
   await click('Reset');
+  assert.ok(await dialog.getByRole('button', { name: 'Reset' }).isDisabled());
   await dialog.getByLabel('Start after').fill('earliest');
   await ui.confirm('Reset', 'has been reset');
   await ui.sees(ui.row('orders'), /[1-9]\d* transactions/);
@@ -81,6 +86,9 @@ async function sinks(ui, webhook) {
   await ui.confirm('Reset', 'has been reset');
   await ui.sees(ui.region('Tables'), 'Stale', 'skipped');
   await ui.look('sinks');
+  await click('Repair');
+  await ui.sees(dialog, 'cannot delete old rows');
+  await dialog.getByRole('button', { name: 'Cancel' }).click();
   await click('Acknowledge');
   await ui.confirm('Acknowledge', 'Acknowledged');
   await ui.region('Tables').getByText('Stale').first().waitFor({ state: 'detached' });

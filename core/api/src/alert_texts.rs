@@ -491,7 +491,7 @@ impl Kind {
                 "sink-stale",
                 Warning,
                 "Changes are still delivered, but the destination's rows may differ from the source's.",
-                "List the tables with `kingbus sinks show NAME`, and run `kingbus sinks repair NAME`.",
+                "`kingbus sinks show NAME` lists the tables, and says how to repair them.",
             ),
             Kind::SinkSnapshotStalled => (
                 "sink-snapshot-stalled",

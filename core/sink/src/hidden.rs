@@ -74,9 +74,9 @@ pub fn check_edit(
         count => format!(" and {count} more"),
     };
     Err(Refusal::rejected(format!(
-        "This change would reveal {list}{others}, or drop the rule that hides it. A new list of patterns replaces \
-         the old one, so repeat those that you want to keep. To publish that data, give the change to \
-         `kingbus sinks set {name}` with --reveal '{list}'."
+        "This change would reveal {list}{others}, or drop the rule that hides it. A new list of patterns \
+         replaces the old one, so repeat those that you want to keep. To publish that data, give the change \
+         to `kingbus sinks set {name}` with --reveal '{list}'."
     )))
 }
 

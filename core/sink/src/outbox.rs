@@ -128,3 +128,20 @@ fn new_route(topic: String, table: &Arc<Name>) -> Route {
         rejection: None,
     }
 }
+
+#[test]
+fn rows_cannot_create_topics_without_end() {
+    let settings = r#"{"kafka":"k","tables":"d.t","outbox":true}"#;
+    let config = Config::new("s", serde_json::from_str(settings).expect("JSON")).expect("valid");
+    let mut stored = Delivery::default();
+    stored.topics.insert(fingerprint("old"), 0);
+    let mut router = EventRouter::default();
+    let mut accepts = |topic: &str| {
+        router
+            .route(topic.to_owned(), &Arc::default(), &config, &stored)
+            .is_ok()
+    };
+    assert!(!accepts("s-kingbus-position"));
+    assert!((1..OUTBOX_TOPICS_MAX).all(|number| accepts(&format!("t{number}"))));
+    assert!(!accepts("new") && accepts("t1") && accepts("old"));
+}

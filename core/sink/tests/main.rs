@@ -8,3 +8,4 @@ mod tables;
 mod takeovers;
 mod topics;
 mod transactions;
+mod unattended;

@@ -41,7 +41,10 @@ fn samples(setting: &Setting) -> Vec<Value> {
             json!(["precise", "double"]),
             json!({ "format": "debezium" }),
         ),
-        ("on_stale", _) => (json!(["resnapshot,cascade=ignore"]), json!({})),
+        ("on_stale", _) => (json!(["repair,cascade=ignore"]), json!({})),
+        ("outbox_topic" | "outbox_key" | "outbox_payload" | "outbox_headers", _) => {
+            (json!(["id"]), json!({ "outbox": true, "tables": "*.*" }))
+        }
         ("on_reject", _) => (json!(["skip"]), json!({})),
         ("delivery", _) => (json!(["exactly-once"]), json!({})),
         ("repair", _) => (json!(["compare", "resend"]), json!({})),
@@ -111,7 +114,9 @@ fn check(base: &Value, pair: &Value) -> bool {
     let shown = json!(without_secrets(&stored, "h")).to_string();
     assert!(!shown.contains(SECRET), "{pair}: {shown}");
     assert_can_be_unset(&stored, base);
-    assert_records_are_sound(&joined(base, pair));
+    if stored.outbox != Some(true) {
+        assert_records_are_sound(&joined(base, pair));
+    }
     true
 }
 

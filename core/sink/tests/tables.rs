@@ -26,7 +26,7 @@ pub(crate) fn stale(node: &Node) -> Vec<String> {
         .collect()
 }
 
-fn update(node: &mut Node, update: Result<SinkUpdate, Refusal>) {
+pub(crate) fn update(node: &mut Node, update: Result<SinkUpdate, Refusal>) {
     node.log
         .apply(CdcChange::UpdateSink(
             "s".to_owned(),
@@ -35,13 +35,13 @@ fn update(node: &mut Node, update: Result<SinkUpdate, Refusal>) {
         .expect("applied");
 }
 
-fn acknowledge(node: &Node, tables: &str) -> Result<SinkUpdate, Refusal> {
+pub(crate) fn acknowledge(node: &Node, tables: &str) -> Result<SinkUpdate, Refusal> {
     let tables = tables.parse().expect("patterns");
     requests::acknowledge(&node.log.stored(), &node.log.config, tables)
 }
 
 /// Returns a history with these tables of `d`.
-fn history_of(tables: &[&str]) -> History {
+pub(crate) fn history_of(tables: &[&str]) -> History {
     let mut history = History::default();
     for table in tables {
         let statement = Statement {

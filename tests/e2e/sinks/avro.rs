@@ -194,7 +194,7 @@ fn slow_confluents_deserializer_reads_every_type_through_apicurio() {
     let run = |line: String| stage.node().succeeds(&words(&line));
     let sink = unique("avro");
     let common = format!(
-        "--kafka {} --delivery exactly-once --create-topics",
+        "--kafka {} --delivery exactly-once --create-topics --on-stale alert",
         broker.address()
     );
     run(format!(

@@ -130,7 +130,7 @@ fn stale_tables_are_reported_until_the_guides_consumer_has_their_rows() {
     }
     stage.node().succeeds(&words("sinks remove typos --yes"));
     let added = stage.node().succeeds(&words(&format!(
-        "sinks add s --tables d.* --snapshot {}",
+        "sinks add s --tables d.* --snapshot --on-stale alert {}",
         consumer.options
     )));
     assert!(added.contains("makes d.child stale"), "{added}");
@@ -268,7 +268,7 @@ fn snapshot_tells_four_byte_members_of_a_key_apart() {
         let consumer = Consumer::start(&stage);
         let node = stage.node();
         node.succeeds(&words(&format!(
-            "sinks add s --tables d.* --snapshot {}",
+            "sinks add s --tables d.* --snapshot --on-stale alert {}",
             consumer.options
         )));
         wait::until("the snapshot is complete", || {

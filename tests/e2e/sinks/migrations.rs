@@ -177,7 +177,7 @@ fn migrate_at_random(version: Version, seed: u64, has_kafka: bool) {
         ),
         (
             "set listed --unset include-columns".to_owned(),
-            "reveal d.users.email,d.users.login",
+            "reveal d.users.*,d.users.email,d.users.login",
         ),
     ] {
         stage
@@ -354,7 +354,8 @@ fn check_marks(version: Version) {
     run(
         &stage,
         &format!(
-            "sinks add s --url http://{address}/ --tables d.* --skip-shadow-tables --snapshot"
+            "sinks add s --url http://{address}/ --tables d.* --skip-shadow-tables --snapshot \
+             --on-stale alert"
         ),
     );
     wait_delivered(stage.node(), "s");
@@ -424,7 +425,9 @@ fn slow_snapshot_does_not_use_a_key_that_only_the_query_server_has() {
     let (address, _) = listen(VecDeque::new());
     run(
         &stage,
-        &format!("sinks add s --url http://{address}/ --tables d.stock --snapshot"),
+        &format!(
+            "sinks add s --url http://{address}/ --tables d.stock --snapshot --on-stale alert"
+        ),
     );
     stage.node().wait_output(
         &["sinks", "show", "s"],

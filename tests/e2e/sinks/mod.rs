@@ -5,6 +5,7 @@ mod brokers;
 mod copy;
 mod debezium;
 mod migrations;
+mod outbox;
 mod refusals;
 mod relay;
 mod repair;

@@ -49,7 +49,9 @@ fn event_that_was_created_just_before_a_failover_is_reported() {
     );
     assert_eq!(due, ["on"]);
     assert!(
-        warning.starts_with("1 replicated") && warning.ends_with("`new` ENABLE;"),
+        warning.starts_with("1 replicated")
+            && warning
+                .contains("`latin1_bin`; ALTER DEFINER = `app`@`%` EVENT `jobs`.`new` ENABLE;"),
         "{warning}"
     );
 

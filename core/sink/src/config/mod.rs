@@ -167,8 +167,8 @@ impl Config {
             Some(name) => Err(Refusal::new(
                 ErrorCode::UpgradeRequired,
                 format!(
-                    "{name}: this needs cluster version {LATER_SETTINGS_VERSION}. Upgrade all nodes, then run \
-                     `kingbus upgrade finalize`."
+                    "{name}: this needs cluster version {LATER_SETTINGS_VERSION}. Upgrade all nodes, then \
+                     run `kingbus upgrade finalize`."
                 ),
             )),
             None => Ok(()),
@@ -413,6 +413,42 @@ mod tests {
             let mut stored = settings(json!({ "tables": tables }));
             declare_tables(&mut stored, &added);
             assert_eq!(stored.tables.as_deref(), Some(declared));
+        }
+    }
+
+    #[test]
+    fn new_defaults_and_settings_wait_for_the_upgrade() {
+        for (version, is_upgraded) in [(Version(6), false), (Version(7), true)] {
+            let mut new = settings(json!({ "kafka": "k" }));
+            initialize_copy(&mut new, false, version);
+            let config = Config::new("s", new).expect("valid");
+            assert!(config.check_version(version).is_ok());
+            assert_eq!(config.policy.on_stale.has(OnStale::Repair), is_upgraded);
+            let topic = config.producer.topic_config(TopicRole::Table);
+            assert_eq!(topic.contains_key("cleanup.policy"), is_upgraded);
+            for (name, value) in [("heartbeat", "1m"), ("on_stale", "d.t=repair")] {
+                let config = Config::new("s", settings(json!({ "kafka": "k", name: value })));
+                assert_eq!(
+                    config.expect("valid").check_version(version).is_ok(),
+                    is_upgraded
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn outbox_topic_starts_with_fixed_text() {
+        for (topic, is_valid) in [
+            ("events", true),
+            ("{prefix}.{a}-{b}.v1", true),
+            ("{a}", false),
+            ("__{a}", false),
+            ("events.{a", false),
+            ("events.{}", false),
+        ] {
+            let all =
+                json!({ "kafka": "k", "tables": "d.t", "outbox": true, "outbox_topic": topic });
+            assert_eq!(Config::new("s", settings(all)).is_ok(), is_valid, "{topic}");
         }
     }
 

@@ -153,6 +153,9 @@ impl Server {
                 }
                 ("SESSION", ("sql_log_bin", value)) => session.is_logged = value == "1",
                 ("SESSION", ("time_zone" | "sql_mode" | "foreign_key_checks", _)) => {}
+                // No model table has a generated column.
+                ("SESSION", ("div_precision_increment" | "lc_time_names", _)) => {}
+                ("SESSION", ("default_week_format" | "block_encryption_mode", _)) => {}
                 _ => return None,
             }
         }

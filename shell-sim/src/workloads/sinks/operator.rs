@@ -10,7 +10,7 @@ use kingbus_log::state::cdc::{CdcChange, SinkChange, SinkDefinition, SinkUpdate}
 use kingbus_node::io::AdminInput;
 use kingbus_schema::History;
 use kingbus_sink::worker::Assignment;
-use kingbus_sink::{Config, merge, requests};
+use kingbus_sink::{Config, OnStale, merge, requests};
 use serde_json::{Value, json};
 
 use super::runner::checkpoint;
@@ -94,6 +94,8 @@ impl Operator {
             _ => json!({ "kafka": "destination", "delivery": "exactly-once" }),
         };
         settings["resnapshot_interval"] = "1s".into();
+        // Its records come from outside the stream, at any boundary.
+        settings["status_records"] = (COMPARES.get(env.settings) > 0).into();
         for (name, value) in self.settings() {
             settings[name] = value;
         }
@@ -117,7 +119,7 @@ impl Operator {
             ("markers", json!(rng.chance(700_000))),
             (
                 "on_stale",
-                json!(rng.pick(&["alert", "resnapshot", "resnapshot"])),
+                json!(rng.pick(&["alert", "repair", "resnapshot"])),
             ),
             ("on_reject", json!(rng.pick(&["stop", "skip"]))),
             ("batch_size", json!(rng.pick(&[0, 1, 5]))),
@@ -197,11 +199,7 @@ fn remedy(env: &mut Env<'_>, seen: &Seen<'_>) -> Option<CdcChange> {
         .marks()
         .any(|(_, mark)| mark.reason == StaleReason::LeftoverRows);
     let compares = config.policy.compares() && !has_leftovers;
-    if !(config.policy.has_markers || compares)
-        || !config
-            .policy
-            .on_stale
-            .has(kingbus_sink::OnStale::Resnapshot)
+    if !(config.policy.has_markers || compares) || !config.policy.on_stale.has(OnStale::Resnapshot)
     {
         // Safer settings would repair what these have done wrong, before any oracle has seen it.
         if stored.position.scn.number() < status.scn.number() || stored.jobs().next().is_some() {

@@ -7,7 +7,7 @@ use kingbus_base::types::{Index, NodeId};
 use kingbus_log::state::cdc::Checkpoint;
 use kingbus_node::io::{AdminEffect, AdminInput};
 use kingbus_sink::comparison::Filtered;
-use kingbus_sink::worker::{Assignment, Input, Output};
+use kingbus_sink::worker::{Assignment, Facts, Input, Output};
 use kingbus_sink::{Batch, Failure, Worker};
 
 use super::feed::Feed;
@@ -77,6 +77,13 @@ impl Sinks {
                     feed.load_requests(&catalog);
                 }
                 let observed = Assignment::of(&catalog, NAME).filter(|_| leads);
+                let tables = this.outside.as_ref().map(|outside| &outside.tables);
+                let facts = Facts {
+                    has_query_server: true,
+                    history: tables.map(|tables| tables.history()),
+                    ..Facts::default()
+                };
+                this.runner(node).worker.inform(facts);
                 this.step(env, node, Input::Observed(observed));
             },
         );

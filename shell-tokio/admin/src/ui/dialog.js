@@ -7,7 +7,8 @@ import { STREAM } from './scope.js';
 /** @import { Child } from './dom.js' */
 
 /**
- * Opens a modal dialog, whose confirm button runs `action` once and shows its result.
+ * Opens a modal dialog, whose confirm button runs `action` and shows its result. After a refusal, the form
+ * can be corrected and sent again.
  * @param {string} title
  * @param {string} verb The label of the confirm button.
  * @param {Child} body
@@ -29,6 +30,10 @@ export function confirm(title, verb, body, action) {
       const isRefused = error instanceof ApiError && error.status !== NO_RESPONSE;
       const unknown = isRefused ? '' : ' The action may have taken effect: see the events.';
       render(result, banner('critical', describe(error) + unknown));
+      if (isRefused && error.status < 500 && controls.querySelector('input')) {
+        controls.disabled = false;
+        buttons.append(accept);
+      }
     }
   });
   accept.className = 'primary';

@@ -63,7 +63,8 @@ impl Workload {
         let name = unique("compatible");
         self.stage.node().succeeds(&words(&format!(
             "sinks add {name} --kafka {} --debezium-compatible --topic-prefix {prefix} --ddl-topic {name} \
-             --topic {name}.{{database}}.{{table}} --create-topics --partitions 3 {options}",
+             --topic {name}.{{database}}.{{table}} --create-topics --partitions 3 --on-stale alert \
+             {options}",
             self.broker.address()
         )));
         name

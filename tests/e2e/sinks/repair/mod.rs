@@ -1,6 +1,7 @@
 //! Tests the repair that reads a topic back, and `sinks verify`.
 
 mod hidden_values;
+mod unattended;
 
 use kingbus_harness::cdc::{Churn, Stage, create_tables};
 use kingbus_harness::kafka::receivers::{avro_converter_rows, flink_rows};
@@ -43,7 +44,7 @@ fn shop(name: &str, version: Version) -> Stage {
 /// Returns the name of a new sink for `d.orders`.
 fn add_sink(stage: &Stage, options: &str) -> String {
     let (sink, brokers) = (unique("repair"), Broker::shared().address());
-    let common = "--tables d.orders --snapshot --create-topics --partitions 3";
+    let common = "--tables d.orders --snapshot --create-topics --partitions 3 --on-stale alert";
     run(
         stage,
         &format!("sinks add {sink} --kafka {brokers} {common} {options}"),
@@ -147,7 +148,7 @@ fn cascade_ends_as_deletes(version: Version) {
 fn repair_of_a_stale_and_a_live_table_survives_an_early_acknowledgement() {
     let stage = shop("repair-list", Version::V8_0);
     let (sink, brokers) = (unique("repair"), Broker::shared().address());
-    let options = "--tables d.* --snapshot --create-topics";
+    let options = "--tables d.* --snapshot --create-topics --on-stale alert";
     run(
         &stage,
         &format!("sinks add {sink} --kafka {brokers} {options}"),
@@ -218,7 +219,7 @@ fn consumer_that_ignores_case_keeps_a_row_whose_key_a_cascade_has_respelled() {
         "INSERT INTO d.orders SELECT * FROM d.users",
     ]);
     let (sink, broker) = (unique("repair"), Broker::shared());
-    let options = "--tables d.orders --snapshot --create-topics --partitions 1";
+    let options = "--tables d.orders --snapshot --create-topics --partitions 1 --on-stale alert";
     run(
         &stage,
         &format!("sinks add {sink} --kafka {} {options}", broker.address()),
@@ -245,7 +246,7 @@ fn consumer_that_ignores_case_keeps_a_row_whose_key_a_cascade_has_respelled() {
 fn repair_deletes_the_rows_under_a_former_primary_key() {
     let stage = shop("repair-new-key", Version::V8_0);
     let (sink, brokers) = (unique("repair"), Broker::shared().address());
-    let options = "--tables d.orders --snapshot --create-topics --partitions 1";
+    let options = "--tables d.orders --snapshot --create-topics --partitions 1 --on-stale alert";
     run(
         &stage,
         &format!("sinks add {sink} --kafka {brokers} {options}"),
@@ -268,7 +269,10 @@ fn repair_and_verify_are_exact_under_writes_and_in_a_shared_topic() {
     stage.catch_up();
     let (broker, operator) = (Broker::shared(), operator(&stage));
     let (sink, other) = (unique("repair"), unique("other"));
-    let options = format!("--kafka {} --snapshot --create-topics", broker.address());
+    let options = format!(
+        "--kafka {} --snapshot --create-topics --on-stale alert",
+        broker.address()
+    );
     run(
         &stage,
         &format!("sinks add {sink} {options} --tables k.* --partitions 2 --snapshot-rate 400"),
@@ -335,7 +339,8 @@ fn repair_and_verify_are_exact_under_writes_and_in_a_shared_topic() {
 fn topic_that_cannot_be_compared_keeps_the_table_stale_and_says_why() {
     let stage = shop("repair-limits", Version::V8_0);
     let (broker, operator) = (Broker::shared(), operator(&stage));
-    let [expired, earlier] = ["", "--repair resend"].map(|options| add_sink(&stage, options));
+    let [expired, earlier] =
+        ["--compact-topics=false", "--repair resend"].map(|options| add_sink(&stage, options));
     broker.delete_records(&format!("{expired}.d.orders"), 0, 1);
     run(&stage, &format!("sinks set {earlier} --repair compare"));
     let denied = unique("repair");
@@ -349,7 +354,8 @@ fn topic_that_cannot_be_compared_keeps_the_table_stale_and_says_why() {
     run(
         &stage,
         &format!(
-            "sinks add {denied} --kafka {} {login} --tables d.orders --snapshot --ddl=false --fencing=false",
+            "sinks add {denied} --kafka {} {login} --tables d.orders --snapshot --ddl=false --fencing=false \
+             --on-stale alert",
             broker.sasl()
         ),
     );

@@ -1,6 +1,6 @@
 // Lists and manages the sinks.
 
-import { get, post, remove, request } from '../api.js';
+import { ApiError, get, post, remove, request } from '../api.js';
 import { sinkState } from '../cluster.js';
 import { confirm } from '../dialog.js';
 import {
@@ -11,6 +11,12 @@ import { capitalize, count, duration, number } from '../format.js';
 /** @import { Schema } from '../api.js' */
 
 const TABLES_SHOWN_MAX = 500;
+
+/** The labels of the fields that an error of the API can start with. */
+const LABELS = new Map([
+  ['kafka', 'Kafka brokers'], ['url', 'Webhook URL'], ['tables', 'Tables'], ['format', 'Format'],
+  ['after', 'Start after'],
+]);
 
 /**
  * @param {import('../main.js').Visit} visit
@@ -83,11 +89,12 @@ function stateBadge(state) {
 }
 
 /** @param {Schema<'SinkDetails'>} sink */
-function tableStates({ status: { name }, tables = [], warnings = [] }) {
+function tableStates({ status: { name }, settings, tables = [], warnings = [] }) {
   const sorted = ['stale', 'reading', 'live', 'unknown']
     .flatMap((state) => tables.filter((row) => row.state === state));
   const actions = h('div', { class: 'summary' },
-    button('Repair', () => repair(name)), button('Acknowledge', () => acknowledge(name)));
+    !settings.outbox && button('Repair', () => repair(name, settings)),
+    button('Acknowledge', () => acknowledge(name)));
   return panel('Tables', sorted[0]?.state === 'stale' ? actions : null,
     warnings.map((text) => banner('warning', text)),
     table(sorted.slice(0, TABLES_SHOWN_MAX), [
@@ -110,22 +117,38 @@ function startInputs(placeholder) {
   };
 }
 
+/**
+ * @param {unknown} error
+ * @returns {never}
+ */
+function throwWithLabel(error) {
+  if (error instanceof ApiError) {
+    error.message = error.message.replace(/^\w+(?=:)/, (field) => LABELS.get(field) ?? field);
+  }
+  throw error;
+}
+
 function add() {
   const [name, tables] = [textInput('orders'), textInput('all')];
   const destination = textInput('HOST:PORT,... or https://...');
   const format = h('select', {}, ['', 'debezium', 'kingbus', 'maxwell'].map((value) =>
     h('option', { value }, value || 'default')));
   const start = startInputs('latest');
+  const markers = h('input', { type: 'checkbox' });
   confirm('Add a sink', 'Add', [
     h('label', {}, 'Name', name), h('label', {}, 'Kafka brokers or webhook URL', destination),
     h('label', {}, 'Tables', tables), h('label', {}, 'Format', format), ...start.labels,
+    h('label', { class: 'check' }, markers, 'Markers: let a webhook delete old rows in a repair'),
     h('p', {}, message('For TLS, SASL and topic options, use `kingbus sinks add`.')),
   ], async () => {
     const to = destination.value.trim();
     const kind = to.includes('://') ? 'url' : 'kafka';
-    const settings = { [kind]: to, tables: tables.value, format: format.value };
+    const settings = {
+      [kind]: to, tables: tables.value, format: format.value, markers: markers.checked || null,
+    };
     /** @type {Schema<'SinkDetails'>} */
-    const sink = await post('/v1/sinks', { name: name.value.trim(), ...start.values(), settings });
+    const sink = await post('/v1/sinks', { name: name.value.trim(), ...start.values(), settings })
+      .catch(throwWithLabel);
     const { secret } = sink.settings;
     return `Added the sink.${secret ? ` Its signing secret is shown only once: \`${secret}\`` : ''}`;
   });
@@ -148,8 +171,14 @@ function resume(name) {
 function reset(name) {
   const start = startInputs('the stored position');
   const warning = banner('warning', 'An earlier position repeats changes, and a later one skips them.');
-  confirm(`Reset ${name}?`, 'Reset', [warning, ...start.labels], () =>
-    post(pathOf(name, '/reset'), start.values()).then(() => 'The sink has been reset.'));
+  const accept = confirm(`Reset ${name}?`, 'Reset', [warning, ...start.labels], () =>
+    post(pathOf(name, '/reset'), start.values()).then(() => 'The sink has been reset.', throwWithLabel));
+  const update = () => {
+    const { after, snapshot } = start.values();
+    accept.disabled = !after && !snapshot;
+  };
+  start.labels.forEach((label) => label.addEventListener('input', update));
+  update();
 }
 
 /** @param {string} name */
@@ -159,9 +188,17 @@ function skip(name) {
     () => post(pathOf(name, '/skip')).then(() => 'The sink has resumed.'));
 }
 
-/** @param {string} name */
-function repair(name) {
-  const body = h('p', {}, 'They are read from the query server and delivered again.');
+/**
+ * @param {string} name
+ * @param {Schema<'SinkSettings'>} settings
+ */
+function repair(name, settings) {
+  const body = [
+    h('p', {}, 'They are read from the query server and delivered again.'),
+    !settings.markers && settings.repair !== 'compare' && banner('warning',
+      'This sink cannot delete old rows, so a table that may have some stays stale. Clear it at the ' +
+      'destination first, and acknowledge it once it has been read.'),
+  ];
   confirm(`Repair the stale tables of ${name}?`, 'Repair', body,
     () => post(pathOf(name, '/repair'), {}).then(() => 'The tables will be read again.'));
 }
