@@ -77,8 +77,9 @@ pub(crate) struct Comparison {
     absent: BTreeMap<ObjectName, u8>,
     /// An absent name that the candidate's lag may explain.
     pub(crate) awaited: Option<ObjectName>,
-    /// In how many rounds in a row nothing was absent.
-    complete_rounds: u32,
+    /// In how many slices in a row nothing was absent, and the last of them.
+    complete_slices: u32,
+    counted: Option<Slice>,
     /// The missing names, once a round has been conclusive.
     verdict: Option<Vec<String>>,
 }
@@ -126,9 +127,11 @@ impl Comparison {
             .collect();
         let is_complete = self.absent.is_empty() && self.awaited.is_none();
         if !self.absent.is_empty() {
-            self.complete_rounds = 0;
-        } else if is_complete && is_new_round && !source.is_cut {
-            self.complete_rounds = self.complete_rounds.saturating_add(1);
+            self.complete_slices = 0;
+            self.counted = None;
+        } else if is_complete && !source.is_cut && self.counted != Some(source.slice) {
+            self.counted = Some(source.slice);
+            self.complete_slices = self.complete_slices.saturating_add(1);
         }
         if !missing.is_empty() || is_complete && self.has_all_slices(source) {
             self.verdict = Some(missing);
@@ -136,7 +139,7 @@ impl Comparison {
     }
 
     fn has_all_slices(&self, source: &Listing) -> bool {
-        source.slice.count() == 1 && !source.is_cut || self.complete_rounds >= source.slice.count()
+        source.slice.count() == 1 && !source.is_cut || self.complete_slices >= source.slice.count()
     }
 
     fn is_inconclusive(&self) -> bool {
