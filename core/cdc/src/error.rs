@@ -46,8 +46,8 @@ pub enum TableError {
     HiddenColumnMissing { database: String, table: String },
     #[error(
         "{table} may have the rows of {excluded}, which is excluded. In the tables of the sink or token, add \
-         '!{table}' to exclude it too, or '{table}' to deliver it. If nothing but its name selects \
-         it, remove the exclusion instead"
+         '!{table}' to exclude it too, or '{table}' to deliver it. If it is listed already, add \
+         '{table}*' as well"
     )]
     RelativeOfExcluded { table: String, excluded: String },
     #[error("{0}")]

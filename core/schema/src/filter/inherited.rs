@@ -22,26 +22,30 @@ impl Selection {
     }
 
     /// Returns the excluded table that this one was renamed or copied from, or will be renamed to, unless
-    /// an inclusion names this one without wildcards.
+    /// the inclusions ask for it in spite of that.
     pub fn excluded_relative(&self, table: &Name) -> Option<Name> {
-        if self.excluded.is_empty() {
+        if self.excluded.is_empty() || self.confirms(table) {
             return None;
         }
-        if self.names_table(table) {
-            return self.displaced_by(table);
+        let ancestor = self.excluded_ancestor(table, self.renamed_until);
+        if ancestor.is_some() || self.names_table(table) {
+            return ancestor;
         }
-        self.excluded_ancestor(table, self.renamed_until)
-            .or_else(|| self.excluded_successor(table))
+        self.excluded_successor(table)
+    }
+
+    /// Whether a table is named although a wildcard selects it. Otherwise, its name may have been listed
+    /// for an earlier table.
+    fn confirms(&self, table: &Name) -> bool {
+        let is_wildcard =
+            |one: &TablePattern| one.literal().is_none() && one.matches(&table.0, &table.1);
+        self.names_table(table) && self.included.iter().any(is_wildcard)
     }
 
     /// Returns the excluded table that has taken this one's place or exchanged a partition with it, if this
     /// one was permitted until then. Its readers would not notice that they no longer get its rows.
     pub fn displaced_by(&self, table: &Name) -> Option<Name> {
-        // A name that no wildcard makes redundant was listed for the table's earlier rows.
-        let is_confirmed = self.names_table(table)
-            && (self.included.iter())
-                .any(|one| one.literal().is_none() && one.matches(&table.0, &table.1));
-        if self.excluded.is_empty() || is_confirmed || !self.wants(&table.0, &table.1) {
+        if self.excluded.is_empty() || self.confirms(table) || !self.wants(&table.0, &table.1) {
             return None;
         }
         let excluded = self.excluded_ancestor(table, self.renamed_until)?;
@@ -66,7 +70,8 @@ impl Selection {
         let mut pending = vec![table];
         while let Some(name) = pending.pop() {
             for (parent, _) in self.renames.parents(name, until) {
-                let is_shadow = shadow::originals(&parent.1).any(|original| original == name.1);
+                let is_shadow = shadow::originals(&parent.1).any(|original| original == name.1)
+                    || shadow::is_truncated(&parent.1, &name.1);
                 if self.excludes(&parent.0, &parent.1) && !is_shadow {
                     return Some(parent.clone());
                 }
@@ -449,6 +454,13 @@ mod tests {
             let named = selection("d.*,d.orders,!d.cards", "", &history, u64::MAX);
             assert!(named.permits("d", "orders"), "{script}");
         }
+    }
+
+    #[test]
+    fn listed_name_is_no_consent_to_an_excluded_table_that_gets_it() {
+        let history = history_after("DROP TABLE orders; RENAME TABLE cards TO orders");
+        let permits = |tables| selection(tables, "", &history, u64::MAX).permits("d", "orders");
+        assert!(!permits("d.orders,!d.cards") && permits("d.orders,d.orders*,!d.cards"));
     }
 
     #[test]
