@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
 use kingbus_api::sink_tables::{StaleReason, TableSet};
 use kingbus_base::fingerprint::Fingerprint;
@@ -177,7 +178,7 @@ impl Record {
         let fits = |value: &Bytes| value.len() <= DEAD_VALUE_BYTES_MAX.min(bytes_max / 4);
         let json = fits(&self.value).then(|| self.json_value()).filter(fits);
         let value = json.as_deref().map(String::from_utf8_lossy);
-        let letter = json!({
+        let mut letter = json!({
             "id": self.id,
             "table": self.route.table_text(),
             "topic": self.route.topic,
@@ -185,6 +186,11 @@ impl Record {
             "error": cause,
             "value": value,
         });
+        // The payload of an outbox can be binary.
+        if let Some(bytes) = json.as_ref().filter(|bytes| str::from_utf8(bytes).is_err()) {
+            letter["value"] = BASE64_STANDARD.encode(bytes).into();
+            letter["value_encoding"] = "base64".into();
+        }
         let route = Route {
             topic: topic.to_owned(),
             table: self.route.table.clone(),
@@ -236,4 +242,27 @@ impl Route {
     pub(crate) fn table_text(&self) -> String {
         format!("{}.{}", self.table.0, self.table.1)
     }
+}
+
+#[test]
+fn dead_letter_keeps_a_binary_payload() {
+    let record = Record {
+        route: Arc::new(Route {
+            topic: String::new(),
+            table: Arc::default(),
+            partition: Partition::ByKey,
+            is_dead_letter: false,
+            rejection: None,
+        }),
+        kind: RecordKind::Upsert,
+        scn: Scn(1),
+        id: String::new(),
+        key: "ann".into(),
+        value: Bytes::from_static(b"\0\xff\xfe"),
+        avro_schema: None,
+        headers: None,
+    };
+    let letter: Value =
+        serde_json::from_slice(&record.dead_letter("dead", "", 1 << 20).value).expect("JSON");
+    assert_eq!([&letter["key"], &letter["value"]], [r#""ann""#, "AP/+"]);
 }

@@ -188,8 +188,10 @@ impl Automation<'_> {
     fn can_succeed(&self, tables: &TableSet, mark: &Mark) -> bool {
         let is_lasting = |reason: StaleReason| match reason {
             StaleReason::Unlogged => true,
-            // An earlier repair has left them.
-            StaleReason::LeftoverRows | StaleReason::Repeated => !self.policy.has_markers,
+            // An earlier repair has left them, perhaps for want of a key.
+            StaleReason::LeftoverRows | StaleReason::Repeated => {
+                !self.policy.has_markers && mark.reason != StaleReason::KeyChanged
+            }
             _ => reason.leaves_rows() && !self.policy.sweeps(),
         };
         let Some(history) = self.history else {

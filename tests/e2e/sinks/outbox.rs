@@ -98,4 +98,17 @@ fn route_events(version: Version, payload_type: &str) {
     node.refuses(&["sinks", "repair", &sink], "no copy");
     run(&stage, &format!("sinks ack {sink}"));
     assert!(!run(&stage, &format!("sinks show {sink}")).contains("stale"));
+
+    stage.run(&[
+        "RENAME TABLE d.outbox TO d.away",
+        "RENAME TABLE d.away TO d.outbox",
+    ]);
+    node.wait_output(&["sinks", "show", &sink], "stale because it was renamed");
+    broker.create_topic(&format!("{sink}.compact"), 1, &["cleanup.policy=compact"]);
+    stage.run(&["INSERT INTO d.outbox VALUES (5, 'compact', '7', 'Lost', '0', 1)"]);
+    node.wait_output(
+        &["sinks", "show", &sink],
+        "is compacted, so it loses events",
+    );
+    assert!(events("compact").is_empty());
 }

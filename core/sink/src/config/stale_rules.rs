@@ -21,7 +21,8 @@ const NEVER_IGNORED: [StaleReason; 8] = [
 ];
 
 /// These can lose or falsify the events of an outbox. What else happens to its table does not matter.
-const OF_EVENTS: [StaleReason; 7] = [
+const OF_EVENTS: [StaleReason; 8] = [
+    StaleReason::Renamed,
     StaleReason::Statement,
     StaleReason::UnknownColumns,
     StaleReason::Rollback,

@@ -337,6 +337,14 @@ impl Pipeline {
                 self.offer_skip(&record, &error, stored, lease, activity)
             }
             Next::Retry(error) => activity.fail(&error),
+            Next::NeedsKey(topic) if self.config.outbox.is_some() => {
+                return Err(End::Failed {
+                    text: format!(
+                        "topic {topic} is compacted, so it loses events. Set its cleanup.policy to delete"
+                    ),
+                    obstacle: None,
+                });
+            }
             Next::NeedsKey(topic) => {
                 activity.warn(&format!(
                     "withholds the rows without a key from the compacted topic {topic}. Give their table a \
@@ -454,7 +462,16 @@ impl Pipeline {
         lease: &mut Lease,
         activity: &mut Activity,
     ) -> Result<(), End> {
-        let text = format!("the destination rejected {}: {cause}", record.describe());
+        let (text, remedy) = match record.route.rejection {
+            Some(_) => (
+                format!("{} is not a valid event: {cause}", record.describe()),
+                "Change the outbox settings",
+            ),
+            None => (
+                format!("the destination rejected {}: {cause}", record.describe()),
+                "Make the destination accept it",
+            ),
+        };
         let config = &self.config;
         let dead_letter_topic = config
             .settings
@@ -493,7 +510,7 @@ impl Pipeline {
         };
         self.queue.replace_rejected(record);
         Err(End::Failed {
-            text: format!("{text}. Make the destination accept it{advice}"),
+            text: format!("{text}. {remedy}{advice}"),
             obstacle,
         })
     }

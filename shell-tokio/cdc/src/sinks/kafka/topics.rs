@@ -3,12 +3,14 @@
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use kingbus_api::doctor::Verdict;
+use kingbus_sink::needs::TopicNeed;
 use kingbus_sink::{TopicIdentity, TopicRole};
 use rdkafka::error::RDKafkaErrorCode as Code;
 
 use super::client::{Producer, REQUEST_TIMEOUT};
 use super::error::Error;
-use super::native::NewTopic;
+use super::native::{NewTopic, Resource};
 
 /// A new topic takes a moment to appear in a broker's metadata.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -32,7 +34,29 @@ impl Topic<'_> {
                 return Err(error);
             }
         }
-        self.partitions().map(drop)
+        self.partitions()?;
+        self.check_keeps_events()
+    }
+
+    /// The topics of an outbox are not known before their first event. Without `DescribeConfigs`, they pass.
+    fn check_keeps_events(&self) -> Result<(), Error> {
+        let config = &self.producer.connector().config;
+        if config.outbox.is_none()
+            || !matches!(self.role, TopicRole::Table | TopicRole::KeylessTable)
+        {
+            return Ok(());
+        }
+        let admin = self.producer.native();
+        let settings = admin.describe_config(Resource::Topic(self.name), REQUEST_TIMEOUT);
+        let need = TopicNeed {
+            name: self.name.to_owned(),
+            role: TopicRole::Table,
+            is_example: false,
+        };
+        match need.judge(&settings.unwrap_or_default(), config) {
+            Some((Verdict::Failed, text)) => Err(Error::new(Code::InvalidConfig, &text)),
+            Some(_) | None => Ok(()),
+        }
     }
 
     /// Fails if the account lacks a privilege on it.

@@ -195,7 +195,8 @@ fn repair_advice(status: &SinkStatus, settings: &SinkSettings) -> String {
     if has(StaleReason::LeftoverRows) && compares(settings) {
         text += &format!(
             "Old rows that one repair has left usually survive the next. `kingbus sinks verify {sink}` says \
-             why, and how to remove them.\n"
+             why. To start over, delete the topic if nothing else writes to it, clear the table at its \
+             consumers, and repair it.\n"
         );
     }
     if has(StaleReason::Repeated) && settings.markers != Some(true) {
