@@ -46,14 +46,17 @@ impl SchemaCommand {
     /// Runs the command. The error is a message for the user.
     pub(crate) fn run(self) -> Result<()> {
         match self {
-            SchemaCommand::Show(node) => response(
-                node.client()?
-                    .call(&endpoints::SCHEMA.query(&WantedTables {
-                        tables: None,
-                        scn: None,
-                    }))?,
-                tables,
-            ),
+            SchemaCommand::Show(node) => {
+                let request = endpoints::SCHEMA.query(&WantedTables {
+                    tables: None,
+                    scn: None,
+                });
+                if is_json() {
+                    response(node.client()?.call(&request)?, tables)
+                } else {
+                    show(&tables(node.client()?.get(&request)?))
+                }
+            }
             SchemaCommand::Avro(args) => avro(args),
             SchemaCommand::Snapshot(node) => message(&operation::run_operation(
                 &node.client()?,

@@ -84,7 +84,6 @@ fn measure(old: &mut Installation<'_>, directory: &Path, mut files: u64) {
     old.measure_command("find", 20, &["find", "latest"]);
     old.measure_command("events", 20, &["events"]);
     old.measure_command("top", 20, &["top", "--since=latest"]);
-    old.measure_command("restore_point", 5, &["restore-point", "latest"]);
     old.measure_command(
         "find_text",
         5,

@@ -61,6 +61,7 @@ impl Installation<'_> {
         let output = self.scratch.path().join("output");
         let mut peak_bytes = 0;
         let server = self.measure(job, runs, |this| {
+            fs::write(&output, "").expect("emptied");
             let (status, bytes) = this.cluster.nodes[0].spawn(arguments, &output).finish();
             assert!(
                 status.success(),
