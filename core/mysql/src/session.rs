@@ -216,21 +216,17 @@ impl Session<'_> {
         Ok(self.rows(query)?.into_iter().filter_map(reader).collect())
     }
 
-    /// Returns the statements that disable the scheduled events as replication would. A copy of the source
+    /// Returns the statements that disable each scheduled event as replication would. A copy of the source
     /// has them enabled, and each run would be an errant transaction.
     pub fn statements_to_disable_events(
         &mut self,
         seen: &Observation,
-    ) -> Result<Vec<String>, SessionError> {
+    ) -> Result<Vec<Vec<String>>, SessionError> {
         let clause = format!("DISABLE ON {}", seen.release().event_replica_keyword());
         let rows = self.rows(&format!("{ALL_EVENTS} WHERE STATUS = 'ENABLED'"))?;
         let events = Events::parse(&rows)
             .ok_or_else(|| SessionError::unreadable(self.server, "its events"))?;
-        Ok(events
-            .all
-            .iter()
-            .flat_map(|one| one.alter(&clause))
-            .collect())
+        Ok(events.all.iter().map(|one| one.alter(&clause)).collect())
     }
 
     /// Keeps every other command from changing the server, until this session ends. A session can take the

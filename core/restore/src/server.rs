@@ -189,11 +189,11 @@ impl<'a> Server<'a> {
     /// Disables the scheduled events as on a replica, and returns their number. The session must be unlogged.
     pub(crate) fn disable_events(&mut self) -> Result<usize, RestoreError> {
         assert!(self.is_locked, "disabled events without the lock");
-        let statements = on(self.io, self.address).statements_to_disable_events(&self.seen)?;
-        for statement in &statements {
+        let events = on(self.io, self.address).statements_to_disable_events(&self.seen)?;
+        for statement in events.iter().flatten() {
             self.execute(statement)?;
         }
-        Ok(statements.len())
+        Ok(events.len())
     }
 
     pub(crate) fn client_writes(&mut self) -> Result<Option<String>, RestoreError> {

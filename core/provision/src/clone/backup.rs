@@ -200,7 +200,7 @@ impl BackupDonor {
                 Action::Remove(name),
             ]
         }));
-        statements.extend(events);
+        statements.extend(events.concat());
         for (name, _, undo) in HELD
             .iter()
             .filter(|(name, ..)| marker::has_clone_mark(&seen, name))

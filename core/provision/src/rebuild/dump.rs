@@ -110,7 +110,7 @@ fn disable_events(world: &mut dyn World, server: &Server) -> Result<(), Error> {
     let mut session = on(world, server);
     let seen = session.identify()?;
     session.execute(marker::UNLOGGED)?;
-    for statement in session.statements_to_disable_events(&seen)? {
+    for statement in session.statements_to_disable_events(&seen)?.concat() {
         session.execute(&statement)?;
     }
     Ok(())

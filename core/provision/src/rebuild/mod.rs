@@ -243,7 +243,9 @@ impl Rebuild {
         target.seen.channels = Some(Vec::new());
         let (server, seen) = (&target.server, &target.seen);
         settings::install_plugins(&mut plan, server, seen);
-        let mut events = on(world, server).statements_to_disable_events(seen)?;
+        let mut events = on(world, server)
+            .statements_to_disable_events(seen)?
+            .concat();
         if !events.is_empty() {
             events.insert(0, marker::UNLOGGED.to_owned());
             let title = "Disable its scheduled events, as on any replica";
