@@ -22,7 +22,8 @@ pub enum Risk {
     /// The destination gets wrong rows or hidden data, or misses rows. A new sink is refused, and so is a
     /// change that adds this risk. A running sink raises an alert.
     Unsafe(String),
-    /// Hidden data is safe unless DDL bypasses the binlog. The sink is accepted, and raises the alert.
+    /// A rare fault, such as DDL that bypasses the binlog, would go unnoticed. The sink is accepted, and
+    /// raises the alert.
     Unguarded(String),
     /// The copy is right, or its tables are not reported as live.
     Advice(String),

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kingbus_api::schema::KnownTable;
 use kingbus_cdc::routing::{Routing, TableInKey};
+use kingbus_log::state::delivery::TOPICS_MAX;
 use kingbus_rows::Format;
 
 use super::{Risk, names};
@@ -18,8 +19,23 @@ pub(super) fn assess(config: &Config, tables: &[KnownTable]) -> Vec<Risk> {
         colliding_topics(routing, tables).map(Risk::Unsafe),
         reused_topics(config, routing, tables).map(Risk::Unsafe),
         legacy_avro_names(config, routing, tables),
+        unwatched_topics(config, routing, tables),
     ];
     all.into_iter().flatten().collect()
+}
+
+fn unwatched_topics(config: &Config, routing: &Routing, tables: &[KnownTable]) -> Option<Risk> {
+    let topics = tables
+        .iter()
+        .map(|table| routing.topic(&table.database, &table.table));
+    let count = BTreeSet::from_iter(topics).len();
+    (count >= TOPICS_MAX / 5 * 4 && config.policy.verify_interval_ms.is_none()).then(|| {
+        Risk::Unguarded(format!(
+            "The sink has at least {} topics. After a restart, it notices lost records in only {TOPICS_MAX} \
+             of them. Set --verify-interval.",
+            TOPICS_MAX / 5 * 4
+        ))
+    })
 }
 
 fn shared_keys(config: &Config, routing: &Routing, tables: &[KnownTable]) -> Option<Risk> {
@@ -163,6 +179,34 @@ fn shared_and_colliding_topics_are_reported() {
         assert!(
             format!("{risks:?}").contains(expected) && risks.is_empty() == expected.is_empty(),
             "{settings}: {risks:?}"
+        );
+    }
+}
+
+#[test]
+fn sink_with_nearly_too_many_topics_needs_a_verification() {
+    let table = |number| KnownTable {
+        database: "d".to_owned(),
+        table: format!("t{number}"),
+        columns: Vec::new(),
+        definition: None,
+        unlogged_cascades: false,
+    };
+    for (count, interval, raises_alert) in [
+        (799, None, false),
+        (800, None, true),
+        (800, Some("1d"), false),
+    ] {
+        let settings = serde_json::json!({ "kafka": "k", "verify_interval": interval });
+        let config = Config::new("s", serde_json::from_value(settings).expect("settings"));
+        let risks = assess(
+            &config.expect("valid"),
+            &Vec::from_iter((0..count).map(table)),
+        );
+        assert_eq!(
+            risks.iter().any(Risk::raises_alert),
+            raises_alert,
+            "{count}"
         );
     }
 }
