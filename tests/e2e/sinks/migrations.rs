@@ -301,17 +301,17 @@ fn check_tokens(stage: &mut Stage, column: &str) {
             "{token}: {lines}"
         );
     }
-    run_script(
-        stage,
-        "CREATE TABLE open (id INT PRIMARY KEY); \
-         RENAME TABLE open TO closed, vault TO open; INSERT INTO open VALUES (2, 'locked')",
-    );
-    stage.cluster.wait_executed(&stage.source.executed());
-    let lines = read("first", "after=earliest").body;
-    assert!(
-        lines.contains("d.open may have the rows of d.vault"),
-        "{lines}"
-    );
+    stage.source.run(&[
+        "CREATE TABLE d.open (id INT PRIMARY KEY)",
+        "RENAME TABLE d.open TO d.closed, d.vault TO d.open",
+        "INSERT INTO d.open VALUES (2, 'locked')",
+    ]);
+    let lines = wait::until("the stream stops at the replaced table", || {
+        let lines = read("first", "after=earliest").body;
+        lines
+            .contains("d.open may have the rows of d.vault")
+            .then_some(lines)
+    });
     assert!(!lines.contains("locked"), "{lines}");
 }
 
