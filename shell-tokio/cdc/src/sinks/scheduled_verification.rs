@@ -18,6 +18,8 @@ use tracing::warn;
 use super::runner::Link;
 use super::{config_of, verify};
 
+const HISTORY_RETRY: Duration = Duration::from_secs(10);
+
 /// Runs until the sink is gone or this node no longer leads.
 pub(super) async fn run(link: Link, counts: watch::Sender<Verifications>) {
     let mut restarts = Restarts::new("verification");
@@ -58,14 +60,14 @@ async fn follow_schedule(link: &Link, counts: &watch::Sender<Verifications>) {
     };
     loop {
         let started_ms = timestamp::unix_ms();
-        let history = streams
-            .tracker
-            .current(&streams.node)
-            .await
-            .unwrap_or_default();
+        let Ok(Some(history)) = streams.tracker.current(&streams.node).await else {
+            sleep(HISTORY_RETRY).await;
+            continue;
+        };
         let stored = link.observed.borrow().0.clone();
-        let tables = history.map(|history| round(&config, &stored, &history, started_ms));
-        for (due_ms, table) in tables.unwrap_or_default() {
+        let tables = round(&config, &stored, &history, started_ms);
+        drop(history);
+        for (due_ms, table) in tables {
             sleep_until(due_ms).await;
             let stored = link.observed.borrow().0.clone();
             if is_worthwhile(&stored, &table) {
