@@ -64,7 +64,13 @@ fn is_unchanged(column: &str, kind: &str, expression: &str) -> String {
         ("float" | "double", Some(scale)) => format!("ROUND({expression}, {scale})"),
         ("char" | "varchar" | "tinytext" | "text" | "mediumtext" | "longtext", _) => {
             let text = |value| format!("CAST(CONVERT({value} USING utf8mb4) AS BINARY)");
-            return format!("{} <=> {}", text(column), text(expression));
+            // A quotient is stored with more digits than it is shown with.
+            return format!(
+                "{} <=> {} OR (CONVERT({column} USING utf8mb4) RLIKE '^-?[0-9]+[.][0-9]+$' AND \
+                 {column} + 0e0 = {expression} + 0e0) IS TRUE",
+                text(column),
+                text(expression)
+            );
         }
         _ if base.ends_with("int") => format!("ROUND({expression})"),
         _ => expression.to_owned(),

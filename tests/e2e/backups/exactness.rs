@@ -174,13 +174,14 @@ fn slow_generated_columns_are_inexact_only_if_a_session_has_changed_them() {
 
         stage.write(&[
             "SET div_precision_increment = 10",
-            "INSERT INTO shop.t (id) VALUES (2)",
+            "CREATE TABLE shop.u (id INT PRIMARY KEY, exact DECIMAL(30, 20) AS (id / 3) STORED)",
+            "INSERT INTO shop.u (id) VALUES (2)",
         ]);
         let dump = format!("backups create --method dump {}", host(&stage.source));
         stage
             .operator
             .run(&dump)
-            .expect(3, "shop.t.exact (generated");
+            .expect(3, "shop.u.exact (generated");
     }
 }
 
