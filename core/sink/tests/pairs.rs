@@ -164,7 +164,9 @@ fn assert_records_are_sound(settings: &Value) {
 
 /// The table has lost its first row since these records were sent.
 fn assert_repair_sends_only_differences(all: &[Record], settings: &Value) {
-    let Some(first) = all.iter().find(|record| !record.key.is_empty()) else {
+    let is_keyed_row =
+        |record: &&Record| record.kind != RecordKind::Status && !record.key.is_empty();
+    let Some(first) = all.iter().find(is_keyed_row) else {
         return;
     };
     let request = Request {
