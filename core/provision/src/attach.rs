@@ -186,14 +186,21 @@ impl Attach {
     pub(crate) fn enter_service(&self, target: &Inspection, plan: &mut Plan) {
         let (server, seen) = (&target.server, &target.seen);
         if !self.is_forced {
-            plan.call(server, "Check that it has no errant GTIDs", refuse_errant);
+            let title = "Check that it has no errant GTIDs";
+            plan.call(server, title, |world, server| {
+                refuse_errant(world, server)?;
+                refuse_restart(world, server)
+            });
         }
         if target.is_candidate() {
             plan.task(server, "Leave maintenance mode", Task::Maintenance(false));
         } else if !self.as_candidate {
             return;
         }
-        plan.call(server, "Check that it can be promoted", waits::ready);
+        plan.call(server, "Check that it can be promoted", |world, server| {
+            waits::ready(world, server)?;
+            refuse_restart(world, server)
+        });
         let line = format!("{} = ON", seen.dialect().fence_variable());
         settings::note_option_file(plan, server, seen, &line);
     }
@@ -207,6 +214,13 @@ fn refuse_errant(world: &mut dyn World, server: &Server) -> Result<(), Error> {
         return Ok(());
     }
     Err(Problem::Errant(gtids(&errant)).of(server))
+}
+
+/// Fails if the server has restarted while the cluster was asked, since that ends the command's session.
+/// Its option file may have enabled semi-sync again, which stalls its applier.
+fn refuse_restart(world: &mut dyn World, server: &Server) -> Result<(), Error> {
+    on(world, server).observe()?;
+    Ok(())
 }
 
 /// Keeps a failover from choosing a candidate that is being changed. The cluster refuses this for the source.

@@ -247,6 +247,26 @@ fn no_step_runs_while_any_command_has_the_server() {
     }
 }
 
+#[test]
+fn attach_notices_a_restart_that_enables_semi_sync_again() {
+    let probes = ["fault: Restart", "Disable semi-sync"];
+    for_each_seed(500, &probes, |seed, rng, version| {
+        let mut fleet = fleet(seed, rng, version, Start::Replica);
+        let target = &mut fleet.servers[TARGET];
+        let enabled = ("rpl_semi_sync_source_enabled", "ON".to_owned());
+        target.options.variables.push(enabled);
+        target.make_start_read_only();
+        target.restart();
+        let mut world = ModelWorld::new(fleet, rng, SESSION);
+        world.has_failovers = false;
+        let attach = Procedure::Attach(attachment(flip(rng)));
+        let mut attempts = 0..ATTEMPTS_MAX;
+        assert!(attempts.any(|attempt| run(&attach, &mut world, attempt).is_ok()));
+        check_replica(&mut world);
+        world
+    });
+}
+
 /// Runs the command once, with the operator's pause between its plan and its steps.
 pub(super) fn run(
     procedure: &Procedure,
