@@ -307,7 +307,9 @@ fn check_tokens(stage: &mut Stage, column: &str) {
         "INSERT INTO d.open VALUES (2, 'locked')",
     ]);
     let lines = wait::until("the stream stops at the replaced table", || {
-        let lines = read("first", "after=earliest").body;
+        let request = "GET /v1/changes?after=earliest&until=latest";
+        let response = http::request_raw(admin, request, &["Authorization: Bearer first"], "");
+        let lines = String::from_utf8(response.expect("an answer")).expect("text");
         lines
             .contains("d.open may have the rows of d.vault")
             .then_some(lines)

@@ -28,6 +28,12 @@ pub fn request(port: u16, method: &str, path: &str, body: &str) -> Result<Respon
 
 /// Like [`request`], with additional headers.
 pub fn request_with(port: u16, request: &str, headers: &[&str], body: &str) -> Result<Response> {
+    let answer = request_raw(port, request, headers, body)?;
+    parse(&answer).ok_or_else(|| Error::new(ErrorKind::InvalidData, "not an HTTP response"))
+}
+
+/// Returns the response as it was sent. One that the server has aborted cannot be parsed.
+pub fn request_raw(port: u16, request: &str, headers: &[&str], body: &str) -> Result<Vec<u8>> {
     let headers: String = headers.iter().flat_map(|header| [header, "\r\n"]).collect();
     let address = SocketAddr::from(([127, 0, 0, 1], port));
     let mut stream = TcpStream::connect_timeout(&address, wait::timeout())?;
@@ -46,7 +52,7 @@ pub fn request_with(port: u16, request: &str, headers: &[&str], body: &str) -> R
         }
         result => result?,
     };
-    parse(&answer).ok_or_else(|| Error::new(ErrorKind::InvalidData, "not an HTTP response"))
+    Ok(answer)
 }
 
 fn parse(answer: &[u8]) -> Option<Response> {
