@@ -1,7 +1,13 @@
 //! Finds the typos in patterns that would publish hidden data.
 
+use std::collections::BTreeSet;
+
+use super::pattern::Glob;
 use super::{Selection, TablePattern, Treatment};
-use crate::{History, Name};
+use crate::{History, Name, fold_case};
+
+/// Beside a wildcard, a shorter word resembles too many others.
+const WORD_LETTERS_MIN: usize = 5;
 
 impl Selection {
     /// Returns the exclusions and column rules that name something which has never existed. Those outside of
@@ -43,7 +49,7 @@ impl Selection {
             .next()?;
         Some(format!(
             "{name} does not exist. Check its spelling and case. For a future database, table or column, \
-             end its name with *"
+             end its name with **"
         ))
     }
 
@@ -60,16 +66,23 @@ impl Selection {
     fn misspelled_under_wildcards(&self, history: &History) -> Vec<String> {
         let wide = self
             .hiding_rules()
-            .filter(|rule| rule.table.literal().is_none());
-        let misspelled = wide.filter_map(|rule| {
-            let column = rule.column.literal()?;
+            .filter(|rule| rule.table.literal().and(rule.column.literal()).is_none());
+        let misspelled = wide.filter(|rule| {
             let matches = |(database, table): &Name| rule.table.matches(database, table);
             let tables = history.tables().filter(|(name, _)| matches(name));
-            let mut columns = tables.flat_map(|(_, columns)| columns.unwrap_or_default());
-            (!history.may_have_had_column(matches, column)
-                && columns.any(|name| is_similar(name, column)))
-            .then(|| format!("{}.{column}", rule.table.text()))
+            let mut meant = BTreeSet::new();
+            for column in tables.flat_map(|(_, columns)| columns.unwrap_or_default()) {
+                let column = fold_case(column);
+                if rule.column.matches(&column) {
+                    return false;
+                }
+                meant.extend(rule.column.respell(&column));
+            }
+            !meant.is_empty()
+                && !(meant.iter()).any(|column| history.may_have_had_column(matches, column))
         });
+        let misspelled =
+            misspelled.map(|rule| format!("{}.{}", rule.table.text(), rule.column.filled("*")));
         misspelled.collect()
     }
 
@@ -89,7 +102,7 @@ impl Selection {
 }
 
 impl TablePattern {
-    /// Whether one part has a wildcard, and the other has never existed but resembles a name that does.
+    /// Whether it has a wildcard, and has never matched a table, but resembles the name of one.
     fn is_misspelled(&self, history: &History) -> bool {
         if self.literal().is_some()
             || history
@@ -100,24 +113,48 @@ impl TablePattern {
         }
         let mut meant = Vec::new();
         for ((database, table), _) in history.tables() {
-            if let Some(own) = self
-                .database
-                .literal()
-                .filter(|own| is_similar(database, own))
-            {
-                meant.push((own.to_owned(), table.clone()));
-            } else if let Some(own) = self.table.literal().filter(|own| is_similar(table, own)) {
-                meant.push((database.clone(), own.to_owned()));
-            }
+            meant.extend(
+                self.database
+                    .respell(database)
+                    .map(|own| (own, table.clone())),
+            );
+            meant.extend(self.table.respell(table).map(|own| (database.clone(), own)));
         }
         meant.retain(|(database, table)| self.matches(database, table));
         !meant.is_empty() && meant.iter().all(|name| history.never_had(name, None))
     }
 }
 
+impl Glob {
+    /// Returns a name that it nearly matches, as it would spell it. A double wildcard declares a future name.
+    fn respell(&self, name: &str) -> Option<String> {
+        if let Some(own) = self.literal() {
+            return is_similar(name, own).then(|| own.to_owned());
+        }
+        let pieces = self.pieces();
+        if pieces[1..pieces.len() - 1].iter().any(String::is_empty) {
+            return None;
+        }
+        // Names that differ only in digits or separators, such as those of next year's tables, are no typos.
+        let is_separator = |c: char| !c.is_alphabetic();
+        let words = pieces.iter().flat_map(|piece| piece.split(is_separator));
+        for typed in words.filter(|word| !word.is_empty()) {
+            for word in name.split(is_separator).filter(|word| *word != typed) {
+                let is_typo = word.eq_ignore_ascii_case(typed)
+                    || word.len().max(typed.len()) >= WORD_LETTERS_MIN && is_similar(word, typed);
+                if is_typo && self.matches(&name.replace(word, typed)) {
+                    return Some(name.replace(word, typed));
+                }
+            }
+        }
+        None
+    }
+}
+
 fn is_similar(name: &str, typed: &str) -> bool {
     let edits_max = if typed.len() > 7 { 2 } else { 1 };
-    strsim::osa_distance(&name.to_lowercase(), &typed.to_lowercase()) <= edits_max
+    name.chars().count().abs_diff(typed.chars().count()) <= edits_max
+        && strsim::osa_distance(&name.to_lowercase(), &typed.to_lowercase()) <= edits_max
 }
 
 #[cfg(test)]
@@ -170,7 +207,11 @@ mod tests {
 
     #[test]
     fn name_beside_a_wildcard_is_misspelled_if_it_resembles_another() {
-        let mut history = tracked(&[("cards", "id INT"), ("card5", "id INT")]);
+        let mut history = tracked(&[
+            ("cards", "id INT, past_due INT"),
+            ("card5", "id INT"),
+            ("users_2027", "id INT, work_email TEXT"),
+        ]);
         ddl(&mut history, 12, "DROP TABLE card5");
         for (tables, columns, is_misspelled) in [
             ("!*.crads", "", true),
@@ -181,7 +222,12 @@ mod tests {
             ("", "d.cards.later*", false),
             ("!*.cards,!d.*", "", false),
             ("!*.card5", "", false),
-            ("!*.crads*,!dd*.*,!test.*,!*.secrets", "", false),
+            ("!*.crads*", "", true),
+            ("!d.Cards%", "", true),
+            ("", "d.usres*.id", true),
+            ("", "*.*usrs_*.id", true),
+            ("!*.crads**,!dd*.*,!test.*,!*.secrets", "", false),
+            ("!d.cards_*,!d.users_2028*", "", false),
         ] {
             let selection: Selection = tables.parse().expect("valid");
             let error = selection
@@ -189,6 +235,22 @@ mod tests {
                 .expect("valid")
                 .revealing_typo(&history);
             assert_eq!(error.is_some(), is_misspelled, "{tables} {columns}");
+        }
+    }
+
+    #[test]
+    fn column_with_a_wildcard_is_misspelled_if_it_resembles_another() {
+        let history = tracked(&[("t", "id INT, Work_Email TEXT, past_due INT")]);
+        for (columns, is_misspelled) in [
+            ("d.t.*emial", true),
+            ("*.*.work_emai1*", true),
+            ("d.t.*emial**", false),
+            ("d.t.*email", false),
+            ("d.t.emial*", false),
+            ("*.*.pass*", false),
+        ] {
+            let error = select("d.*", columns).revealing_typo(&history);
+            assert_eq!(error.is_some(), is_misspelled, "{columns}");
         }
     }
 

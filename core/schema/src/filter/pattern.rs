@@ -66,6 +66,11 @@ impl Glob {
         (self.0.len() == 1).then(|| self.prefix())
     }
 
+    /// Returns the texts between its wildcards.
+    pub(super) fn pieces(&self) -> &[String] {
+        &self.0
+    }
+
     /// Returns the pattern with this text in place of each wildcard.
     pub(super) fn filled(&self, text: &str) -> String {
         self.0.join(text)
