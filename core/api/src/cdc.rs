@@ -108,7 +108,7 @@ pub struct SinkReport {
 }
 
 /// How many comparisons of a table with its topic have had each result.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Verifications {
     /// The topic had exactly the table's rows.
@@ -117,6 +117,8 @@ pub struct Verifications {
     pub different: u64,
     /// The comparison failed, or proved nothing.
     pub not_checked: u64,
+    /// Names a table that was not checked in its last two turns, with the reason.
+    pub error: Option<String>,
 }
 
 /// What a background task of the leader reports.

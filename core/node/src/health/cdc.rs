@@ -137,7 +137,10 @@ impl CdcHealth {
             let is_repairing = (self.sinks.get(name))
                 .is_some_and(|report| is_running && report.is_repairing && report.error.is_none());
             let stale = stale_text(delivery).filter(|_| !delivery.ignores_stale && !is_repairing);
+            let unverified = (self.sinks.get(name).filter(|_| is_running))
+                .and_then(|report| report.verifications.error.as_ref());
             for (kind, predicate, cause) in [
+                (Kind::CdcUnsafe, " cannot verify a table", unverified),
                 (Kind::SinkStale, "", stale.as_ref()),
                 (
                     Kind::SinkSnapshotStalled,

@@ -70,7 +70,7 @@ pub(crate) fn add(page: &mut Exposition, status: &Status) {
     );
     let mut results = Vec::new();
     for sink in &status.sinks {
-        let counts = sink.report.verifications;
+        let counts = &sink.report.verifications;
         for (result, count) in [
             (VerifyResult::Equal, counts.equal),
             (VerifyResult::Different, counts.different),

@@ -161,7 +161,7 @@ impl Slot {
         Some(SinkReport {
             lag_ms: lag_ms.unwrap_or(0),
             records_per_s: self.records_per_s,
-            verifications: *self.verifications.borrow(),
+            verifications: self.verifications.borrow().clone(),
             ..report
         })
     }

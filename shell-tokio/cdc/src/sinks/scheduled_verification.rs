@@ -10,7 +10,7 @@ use kingbus_platform::os::timestamp;
 use kingbus_platform::tasks::{Restarts, catch_panic};
 use kingbus_schema::Name;
 use kingbus_sink::Config;
-use kingbus_sink::verification_schedule::{count, is_worthwhile, round};
+use kingbus_sink::verification_schedule::{Failures, is_worthwhile, round};
 use tokio::sync::watch;
 use tokio::time::sleep;
 use tracing::warn;
@@ -51,6 +51,8 @@ pub(super) async fn run(link: Link, counts: watch::Sender<Verifications>) {
 /// Returns at once if there is no schedule.
 async fn follow_schedule(link: &Link, counts: &watch::Sender<Verifications>) {
     let streams = &link.streams;
+    let mut failures = Failures::default();
+    counts.send_modify(|counts| failures.start_round(&[], counts));
     let sink = link.observed.borrow().0.sink.clone();
     let Ok(config) = config_of(&link.name, &sink, &streams.keys).map(Arc::new) else {
         return;
@@ -67,30 +69,36 @@ async fn follow_schedule(link: &Link, counts: &watch::Sender<Verifications>) {
         let stored = link.observed.borrow().0.clone();
         let tables = round(&config, &stored, &history, started_ms);
         drop(history);
+        counts.send_modify(|counts| failures.start_round(&tables, counts));
         for (due_ms, table) in tables {
             sleep_until(due_ms).await;
             let stored = link.observed.borrow().0.clone();
             if is_worthwhile(&stored, &table) {
-                let result = verify_table(link, config.clone(), table).await;
-                counts.send_modify(|counts| count(counts, result));
+                let outcome = verify_table(link, config.clone(), table.clone()).await;
+                counts.send_modify(|counts| failures.record(table, outcome, counts));
             }
         }
         sleep_until(started_ms.saturating_add(interval_ms)).await;
     }
 }
 
-async fn verify_table(link: &Link, config: Arc<Config>, table: Name) -> VerifyResult {
+/// Also returns why the table was not checked.
+async fn verify_table(
+    link: &Link,
+    config: Arc<Config>,
+    table: Name,
+) -> (VerifyResult, Option<String>) {
     let subject = format!("sink '{}': {}.{}", link.name, table.0, table.1);
     let (result, reason) = match verify(&link.streams, config, table).await {
         Ok(verified) => (verified.result, verified.reason),
         Err(refusal) => (VerifyResult::NotChecked, Some(refusal.text)),
     };
-    match reason {
+    match &reason {
         Some(reason) => warn!("{subject} was not verified: {reason}"),
         None if result == VerifyResult::Different => warn!("{subject} differs from its topic"),
         None => {}
     }
-    result
+    (result, reason)
 }
 
 async fn sleep_until(unix_ms: u64) {

@@ -110,6 +110,13 @@ fn scheduled_verification_finds_a_write_that_bypassed_the_binlog() {
     wait::until("the difference is counted", || {
         (count("different") > 0).then_some(())
     });
+
+    wait_state(&stage, &sink, "live");
+    let (node, alert) = (stage.node(), "cannot verify a table: d.");
+    stage.run(&["REVOKE SELECT ON *.* FROM reader"]);
+    node.wait_output(&["status"], alert);
+    stage.run(&["GRANT SELECT ON *.* TO reader"]);
+    node.wait_output_without(&["status"], &sink, alert);
 }
 
 #[test]
