@@ -11,6 +11,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod advice;
 mod batch;
 mod batch_size;
 pub mod comparison;

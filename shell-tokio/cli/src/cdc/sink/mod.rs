@@ -19,7 +19,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use self::settings::{SettingsArgs, setting_name};
-use self::text::{consequences, details, list, missing_sweep};
+use self::text::{consequences, details, list};
 use self::verify::VerifyArgs;
 use crate::client::node_args::NodeArgs;
 use crate::client::response;
@@ -261,7 +261,9 @@ impl StaleArgs {
                 .tables
                 .iter()
                 .any(|table| table.reason.is_some_and(StaleReason::leaves_rows));
-        if let Some(option) = missing_sweep(&settings).filter(|_| may_have_old_rows) {
+        if let Some(option) =
+            kingbus_sink::advice::missing_sweep(&settings).filter(|_| may_have_old_rows)
+        {
             advise(&format!(
                 "Without {option}, a repair deletes no rows, so a table that may have old ones stays stale."
             ));

@@ -3,9 +3,10 @@
 use kingbus_admin_api::cdc::SinkDetails;
 use kingbus_api::cdc::{SinkState, SinkStatus};
 use kingbus_api::sink_settings::SinkSettings;
-use kingbus_api::sink_tables::{SinkTable, StaleReason, TableState};
+use kingbus_api::sink_tables::{SinkTable, TableState};
 use kingbus_base::text::printable;
 use kingbus_platform::config::units::span;
+use kingbus_sink::advice;
 use serde_json::{Value, json};
 
 use crate::status::cdc::{sink, summarize};
@@ -89,7 +90,8 @@ pub(super) fn details(
         .iter()
         .any(|table| table.state == TableState::Stale)
     {
-        text += &repair_advice(&status, &settings);
+        text +=
+            &advice::for_stale_tables(&status.name, &status.tables, &settings, report.is_repairing);
     }
     for warning in warnings {
         text += &format!("Note: {}\n", printable(&warning));
@@ -159,51 +161,4 @@ fn table_states(mut tables: Vec<SinkTable>) -> String {
         );
     }
     text
-}
-
-/// Whether a repair reads the topic back.
-pub(super) fn compares(settings: &SinkSettings) -> bool {
-    let method = settings.repair.as_deref().unwrap_or_default();
-    method.trim().eq_ignore_ascii_case("compare") && settings.markers != Some(true)
-}
-
-/// Returns the option that a repair needs to delete rows, unless the sink has one.
-pub(super) fn missing_sweep(settings: &SinkSettings) -> Option<&'static str> {
-    match settings.kafka {
-        _ if settings.markers == Some(true) || compares(settings) => None,
-        Some(_) => Some("--repair compare"),
-        None => Some("--markers"),
-    }
-}
-
-fn repair_advice(status: &SinkStatus, settings: &SinkSettings) -> String {
-    let sink = &status.name;
-    if settings.outbox == Some(true) {
-        return format!(
-            "Events may be missing. To send them again, run `kingbus sinks reset {sink} --after POSITION`. \
-             Then run `kingbus sinks ack {sink}`.\n"
-        );
-    }
-    if status.report.is_repairing {
-        return "The sink repairs them automatically.\n".to_owned();
-    }
-    let has = |reason| status.tables.iter().any(|one| one.reason == Some(reason));
-    let mut text = format!("To read the stale tables again, run `kingbus sinks repair {sink}`.\n");
-    if let Some(option) = missing_sweep(settings) {
-        text += &format!("Without {option}, that deletes no rows at the destination.\n");
-    }
-    if has(StaleReason::LeftoverRows) && compares(settings) {
-        text += &format!(
-            "Old rows that one repair has left usually survive the next. `kingbus sinks verify {sink}` says \
-             why. To start over, delete the topic if nothing else writes to it, clear the table at its \
-             consumers, and repair it.\n"
-        );
-    }
-    if has(StaleReason::Repeated) && settings.markers != Some(true) {
-        text += "Each repair duplicates the rows of a table without a key. Clear it at the destination \
-                 first, and acknowledge it once it has been read.\n";
-    }
-    text + &format!(
-        "To accept them as they are, run `kingbus sinks ack {sink}`. Both take --tables.\n"
-    )
 }

@@ -9,10 +9,10 @@ use kingbus_api::sink_tables::{
 };
 use kingbus_base::text::printable;
 use kingbus_schema::Selection;
+use kingbus_sink::advice::compares;
 use serde_json::json;
 
 use super::Named;
-use super::text::compares;
 use crate::terminal::output::{Incomplete, done, message};
 use crate::terminal::progress::show;
 
