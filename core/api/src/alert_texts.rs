@@ -323,7 +323,8 @@ impl Kind {
             Kind::SourceDiffers => (
                 "source-differs",
                 Warning,
-                "The former source may have the only correct copy of those rows.",
+                "The former source may have the only correct copy of those rows, and a backup of the new one \
+                 needs `--force`.",
                 "Unless it replicates from kingbus, run `kingbus replicas attach HOST:PORT` for it. List the \
                  rows with `kingbus replicas compare HOST:PORT`, and repair the source before you rebuild \
                  anything. Take a new backup afterwards, since older ones can have the wrong rows.",

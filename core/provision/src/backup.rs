@@ -71,7 +71,14 @@ impl Subject {
         if !abandoned.is_empty() {
             return Err(Problem::HasAbandoned(gtids(&abandoned)).of(server));
         }
-        let doubt = if cluster.differs(server, &seen) {
+        let is_source = cluster.source == *server;
+        let doubt = if is_source && cluster.doubts_source() {
+            Some(
+                "it was promoted although its rows were known to differ. Resolve the alert source-differs",
+            )
+        } else if is_source {
+            None
+        } else if cluster.differs(server, &seen) {
             Some("its rows differ from the source's. Back up another server")
         } else if cluster.may_hide_abandoned(&seen) && candidate_address(world, server)?.is_none() {
             Some(
@@ -81,7 +88,6 @@ impl Subject {
         } else {
             None
         };
-        let doubt = doubt.filter(|_| cluster.source != *server);
         if let Some(doubt) = doubt.filter(|_| !force) {
             return Err(Problem::CannotBackUp(format!("{doubt}, or add --force")).of(server));
         }

@@ -59,7 +59,7 @@ pub(super) fn wait_refused(replica: &Server, advice: &str) {
     });
 }
 
-fn wait_archived(set: &ReplicaSet) {
+pub(super) fn wait_archived(set: &ReplicaSet) {
     wait::until("everything is archived", || {
         let body = set.cluster.nodes[0].call("GET", "/v1/archive", "").body;
         let status: serde_json::Value = serde_json::from_str(&body).ok()?;

@@ -8,6 +8,7 @@ use kingbus_harness::wait;
 use mysql::prelude::Queryable;
 use serde_json::json;
 
+use super::accept_loss::wait_archived;
 use super::{pair, tamper};
 
 const TRIGGER: &str =
@@ -167,7 +168,7 @@ fn slow_server_that_differs_is_not_used_under_any_address_although_it_is_no_cand
 
 #[test]
 fn difference_of_a_promoted_candidate_stays_visible_until_it_is_repaired() {
-    let (set, operator) = pair("compare-promoted", Version::V8_4);
+    let (mut set, operator) = pair("compare-promoted", Version::V8_4);
     let [old, new] = [0, 1].map(|at| set.address(at));
     tamper(&set.servers[1], &["DELETE FROM shop.items WHERE id = 2"]);
     operator
@@ -184,6 +185,17 @@ fn difference_of_a_promoted_candidate_stays_visible_until_it_is_repaired() {
         .run(&format!("switchover {new} --force"))
         .expect(0, "Differs from the source");
     set.wait_alert("source-differs", "shop.items");
+    let archive = set.scratch.directory("archive");
+    let section = format!(
+        "url = \"{}\"\nupload_interval = \"1s\"\n",
+        archive.display()
+    );
+    set.cluster.nodes[0].archive(&section);
+    set.cluster.nodes[0].reload();
+    wait_archived(&set);
+    operator
+        .run(&format!("backups create --host {new}"))
+        .expect(1, "promoted although its rows were known to differ");
     wait::until("the summary names the table", || {
         let events = operator.run("events").output;
         let loss = format!("{new} also differed in shop.items");
