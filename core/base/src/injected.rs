@@ -182,6 +182,7 @@ bugs! {
     ResetPinIgnored = "reset-pin-ignored": "A purge ignores a consumer that has just moved back.",
     AddedTableLive = "added-table-live": "A table that joins a sink without a snapshot is live.",
     KafkaPositionIgnored = "kafka-position-ignored": "An exactly-once sink resumes at the stored position.",
+    TopicEndsIgnored = "topic-ends-ignored": "A new epoch of a sink ignores the stored ends of its topics.",
 }
 
 /// Whether this bug is injected on this thread.

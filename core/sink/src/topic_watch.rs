@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use kingbus_api::sink_tables::{StaleReason, TableSet};
 use kingbus_base::fingerprint::Fingerprint;
+use kingbus_base::injected::{Bug, injected};
 use kingbus_base::version::Version;
 use kingbus_log::state::delivery::{DeliveryChange, TOPICS_MAX};
 use kingbus_schema::{History, Name};
@@ -170,7 +171,7 @@ impl Watched {
             starts = starts - end + range.start;
         }
         if self.ends.len() == partitions as usize {
-            has_lost |= starts < self.sum;
+            has_lost |= starts < self.sum && !injected(Bug::TopicEndsIgnored);
             self.sum = self.ends.values().sum();
         }
         has_lost

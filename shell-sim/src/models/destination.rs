@@ -1,6 +1,6 @@
 //! Models a sink's consumer as docs/guides/sinks.md describes it: it upserts and deletes rows, sweeps at
 //! markers, and discards a request with a lower sequence than it has seen. It ignores DDL.
-//! Without markers, it knows only upserts and deletes.
+//! Without markers, it knows only upserts and deletes. It reloads its copy when Kafka has lost records.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,6 +23,12 @@ pub struct Destination {
     pub ends: BTreeSet<u64>,
     /// All records that it has applied. A topic has one partition.
     pub topics: BTreeMap<String, Vec<TopicRecord>>,
+    /// How often each topic has been deleted.
+    pub deletions: BTreeMap<String, u32>,
+    /// The tables whose topics have ever lost records.
+    pub truncated: BTreeSet<String>,
+    /// The batches that the topics still have.
+    batches: Vec<Vec<Record>>,
     sequence: (u64, u64),
     generation: u64,
 }
@@ -44,7 +50,50 @@ impl Destination {
     }
 
     /// Returns the number of rows that it has swept.
-    pub fn apply(&mut self, record: &Record) -> usize {
+    pub fn apply(&mut self, batch: Vec<Record>) -> usize {
+        let swept = batch.iter().map(|record| self.apply_record(record)).sum();
+        self.batches.push(batch);
+        swept
+    }
+
+    pub fn batch_count(&self) -> usize {
+        self.batches.len()
+    }
+
+    pub fn end_of(&self, topic: &str) -> u64 {
+        self.topics.get(topic).map_or(0, Vec::len) as u64
+    }
+
+    /// Loses the latest batches, as a broker does whose disk is restored. Returns their records.
+    pub fn lose_tail(&mut self, count: usize) -> Vec<Record> {
+        let lost = self
+            .batches
+            .split_off(self.batches.len().saturating_sub(count));
+        self.reload(lost.concat())
+    }
+
+    /// Returns the records that it had.
+    pub fn delete_topic(&mut self, topic: &str) -> Vec<Record> {
+        *self.deletions.entry(topic.to_owned()).or_default() += 1;
+        let batches = self.batches.iter_mut();
+        let lost = batches.flat_map(|batch| batch.extract_if(.., |one| one.route.topic == topic));
+        let lost = lost.collect();
+        self.reload(lost)
+    }
+
+    fn reload(&mut self, lost: Vec<Record>) -> Vec<Record> {
+        self.truncated
+            .extend(lost.iter().map(|record| record.route.table.1.clone()));
+        self.rows.clear();
+        self.topics.clear();
+        self.generation = 0;
+        for batch in std::mem::take(&mut self.batches) {
+            self.apply(batch);
+        }
+        lost
+    }
+
+    fn apply_record(&mut self, record: &Record) -> usize {
         self.append(record);
         let number = record.scn.number();
         self.newest = self.newest.max(number);

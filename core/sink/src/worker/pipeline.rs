@@ -182,6 +182,10 @@ impl Pipeline {
             is_stale |= matches!(change, DeliveryChange::Stale { .. });
             lease.add(change);
         }
+        if is_stale {
+            // Once new records have replaced the lost ones, no later epoch could notice the loss.
+            lease.renew_early();
+        }
         if !is_stale || !self.config.policy.compares() {
             return Ok(());
         }

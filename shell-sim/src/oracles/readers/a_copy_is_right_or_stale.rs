@@ -4,24 +4,26 @@
 //!
 //! Delivery runs ahead of the stored position, and a reset moves that back. A row may therefore also have a
 //! later state, up to the furthest that the sink has come. Once the sink is idle, the comparison is exact.
+//!
+//! A table whose topic has lost records is not compared until the sink has stored that, or until the end.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kingbus_api::sink_tables::{TableSet, TableState};
+use kingbus_api::sink_tables::{StaleReason, TableSet, TableState};
 use kingbus_base::types::Index;
 use kingbus_log::state::cdc::{SinkChange, SinkUpdate};
 use kingbus_log::state::delivery::DeliveryChange;
 use kingbus_log::state::stale_tables::Sweep;
 use kingbus_schema::Selection;
 use kingbus_sink::worker::Assignment;
-use kingbus_sink::{Config, tables};
+use kingbus_sink::{Config, TopicState, tables};
 use serde_json::Value;
 
 use crate::models::destination::Destination;
 use crate::models::tables::{COLUMNS, KEYS, NAMES, Tables};
 use crate::oracles::{Verdict, Violation};
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct CopyCheck {
     furthest: u64,
     /// The selection, and the entry of the last reset.
@@ -33,6 +35,16 @@ pub struct CopyCheck {
     delivered: u64,
     /// The tables whose difference the operator has accepted, with the reads that have started since.
     acknowledged: BTreeMap<&'static str, BTreeSet<TableSet>>,
+    losses: BTreeMap<&'static str, Loss>,
+}
+
+/// A loss of records that has not made its table stale yet.
+#[derive(Clone)]
+struct Loss {
+    /// The topic just afterwards.
+    topic: TopicState,
+    /// The epochs that have been told about the topic since.
+    told: BTreeSet<Index>,
 }
 
 impl CopyCheck {
@@ -45,6 +57,16 @@ impl CopyCheck {
             for name in NAMES {
                 let table = TableSet::Table(("d".to_owned(), name.to_owned()));
                 match (change, self.acknowledged.get_mut(name)) {
+                    (
+                        DeliveryChange::Stale {
+                            tables,
+                            reason: StaleReason::TopicChanged,
+                            ..
+                        },
+                        _,
+                    ) if tables.contains(&table) => {
+                        self.losses.remove(name);
+                    }
                     (DeliveryChange::Reduce { tables, .. }, _)
                         if update.change.is_none() && tables.contains(&table) =>
                     {
@@ -68,6 +90,52 @@ impl CopyCheck {
                 }
             }
         }
+    }
+
+    pub fn lost(&mut self, topic: &TopicState) {
+        let name = NAMES.into_iter().find(|name| *name == topic.table.1);
+        let loss = Loss {
+            topic: topic.clone(),
+            told: BTreeSet::new(),
+        };
+        self.losses
+            .insert(name.expect("a table of the model"), loss);
+    }
+
+    /// Takes note of what an epoch is told. Returns true if records that it knows nothing of hide a loss from
+    /// it, which is a documented limit.
+    pub fn reported(&mut self, topic: &TopicState, epoch: Index) -> bool {
+        let Some((name, loss)) = self
+            .losses
+            .iter_mut()
+            .find(|(name, _)| **name == topic.table.1)
+        else {
+            return false;
+        };
+        let is_refilled =
+            loss.told.insert(epoch) && topic.offsets[&0].start > loss.topic.offsets[&0].end;
+        if is_refilled {
+            self.acknowledged.insert(name, BTreeSet::new());
+        }
+        is_refilled
+    }
+
+    /// Describes how a table differs that has stayed live after a loss.
+    pub fn unnoticed_loss(
+        &self,
+        stored: &Assignment,
+        config: &Config,
+        source: &Tables,
+        copy: &Destination,
+    ) -> Option<String> {
+        let mut strict = CopyCheck {
+            losses: BTreeMap::new(),
+            ..self.clone()
+        };
+        let violation = strict.check(stored, config, source, copy).err()?;
+        Some(format!(
+            "the sink has not noticed lost records: {violation}"
+        ))
     }
 
     /// Checks a position that is stored in the Raft log or in Kafka: the destination has all earlier changes.
@@ -140,11 +208,14 @@ impl CopyCheck {
             })
         };
         let live = Vec::from_iter(NAMES.into_iter().filter(|name| {
-            selection.wants("d", name) && is_live(name) && !self.acknowledged.contains_key(name)
+            let is_excused = self.acknowledged.contains_key(name) || self.losses.contains_key(name);
+            selection.wants("d", name) && is_live(name) && !is_excused
         }));
         for name in NAMES.into_iter().filter(|name| selection.wants("d", name)) {
             let (state, keys) = if live.contains(&name) {
                 ("live", (0..KEYS as i32).collect())
+            } else if copy.truncated.contains(name) {
+                continue;
             } else {
                 ("not live", self.rewritten_keys(name, number, source, copy))
             };

@@ -28,6 +28,7 @@ pub struct OnceCheck {
     /// The changes that any node has decoded since the last of those entries, with their epochs.
     decoded: BTreeSet<(Id, Index)>,
     rejected: BTreeSet<Id>,
+    has_lost_tail: bool,
 }
 
 impl OnceCheck {
@@ -60,6 +61,16 @@ impl OnceCheck {
     pub fn rejected(&mut self, record: &Record) {
         self.rejected.extend(id_of(record));
         self.may_split = true;
+    }
+
+    /// What Kafka has lost may commit again.
+    pub fn lost_tail(&mut self) {
+        self.last = None;
+        self.has_lost_tail = true;
+    }
+
+    pub fn has_lost_tail(&self) -> bool {
+        self.has_lost_tail
     }
 
     pub fn committed(&mut self, epoch: Index, records: &[Record]) -> Verdict {

@@ -51,11 +51,17 @@ impl MarkCheck {
                     let has_cause = |name| {
                         source.stale_reason(scn.number(), name) == Some(*reason)
                             || is_rejection(*reason, name, copy)
+                            || *reason == StaleReason::TopicChanged && copy.truncated.contains(name)
                     };
                     let is_inherited = *reason == StaleReason::LeftoverRows
                         && self.groups.iter().any(|group| group.contains(tables));
+                    // An exactly-once sink that has lost its position cannot tell which topics are short.
+                    let is_position_lost = *reason == StaleReason::TopicChanged
+                        && *tables == TableSet::All
+                        && !copy.truncated.is_empty();
                     if !self.is_due_to_operator(*reason, update, settings)
                         && !is_inherited
+                        && !is_position_lost
                         && !names.all(has_cause)
                     {
                         return wrong(format!(

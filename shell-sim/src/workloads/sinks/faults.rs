@@ -2,7 +2,7 @@
 
 use kingbus_sink::{Batch, Failure, LEASE_MS, Outcome};
 
-use super::{CHANGES_PPM, COMPARES, IRREGULAR_PPM, SINK, TIMEOUT_MS};
+use super::{ADVICE_PPM, CHANGES_PPM, COMPARES, IRREGULAR_PPM, SINK, TIMEOUT_MS, WATCHES};
 use crate::models::query_server::QueryServer;
 use crate::rng::Rng;
 use crate::schedule::generate::profiles::leader_change;
@@ -22,6 +22,8 @@ pub(super) enum SinkFault {
     Rejects(u64),
     /// Kafka aborts each transaction before it commits.
     TransactionTimeout,
+    /// Kafka loses this many of the latest batches.
+    LosesTail(u64),
     QueryLag(u64),
     QueryDown,
     QueryDenied,
@@ -34,6 +36,7 @@ syntax! {
     "destination-loses-replies" [] => LosesReplies,
     "destination-rejects" [key] => Rejects(key),
     "kafka-transactions-time-out" [] => TransactionTimeout,
+    "kafka-loses-tail" [batches] => LosesTail(batches),
     "query-server-lag" [ms] => QueryLag(ms),
     "query-server-down" [] => QueryDown,
     "query-server-denies" [] => QueryDenied,
@@ -116,6 +119,7 @@ impl Outages {
                     }
                 }
                 SinkFault::TransactionTimeout
+                | SinkFault::LosesTail(_)
                 | SinkFault::QueryLag(_)
                 | SinkFault::QueryDown
                 | SinkFault::QueryDenied => {}
@@ -182,6 +186,13 @@ pub(super) fn extend(schedule: &mut Schedule, rng: &mut Rng) {
     if SINK.get(&schedule.settings) > 1 && rng.chance(600_000) {
         COMPARES.set(&mut schedule.settings, 1);
     }
+    if SINK.get(&schedule.settings) > 1 && rng.chance(700_000) {
+        WATCHES.set(&mut schedule.settings, 1);
+        let what = What::of_workload(SinkFault::LosesTail(*rng.pick(&[1, 3, 20])));
+        let at_ms = rng.below(schedule.settings.faults_ms);
+        schedule.faults.push(Fault::new(at_ms, 0, what));
+    }
+    ADVICE_PPM.set(&mut schedule.settings, *rng.pick(&[0, 100_000]));
 }
 
 /// Loses the reply to the next commit. Half of the time, another leader has to find out its result.

@@ -17,7 +17,7 @@ use kingbus_node::io::{self, AdminEffect, AdminInput, ReplicaEffect, ReplicaInpu
 use kingbus_sink::worker::{Assignment, Input};
 
 use super::runner::{Runner, ask, later};
-use super::{NAME, Sinks, config_of};
+use super::{NAME, Sinks, WATCHES, config_of};
 use crate::engine::shell::corruption::read_slice;
 use crate::engine::shell::dump_of;
 use crate::engine::{Channel, Env, PerNode, ProcessId};
@@ -247,6 +247,9 @@ impl Sinks {
                 request: resume::request("sink", executed, false),
             },
         );
+        if WATCHES.get(env.settings) > 0 {
+            self.watch_known_topics(id.process.node, &config, claimed);
+        }
         self.step(env, id.process.node, Input::Opened(Ok(Arc::new(config))));
     }
 

@@ -1,11 +1,13 @@
 //! Runs a sink with its snapshots against models of the tables, the query server and the destination.
 
+mod advice;
 mod faults;
 mod feed;
 mod operator;
 mod runner;
 mod topics;
 mod transactions;
+mod watch;
 
 use kingbus_api::status::Status;
 use kingbus_log::state::catalog::Command;
@@ -61,16 +63,39 @@ const COMPARES: Setting = Setting {
     default: 0,
     max: 1,
 };
+/// Whether a Kafka sink is told the offsets of its topics. Only then can they lose records.
+const WATCHES: Setting = Setting {
+    name: "sink_watches",
+    default: 0,
+    max: 1,
+};
+/// The share of a leader's polls after which the operator follows a piece of advice about stale tables.
+const ADVICE_PPM: Setting = Setting {
+    name: "sink_advice_ppm",
+    default: 0,
+    max: 1_000_000,
+};
 const NAME: &str = "copy";
 
 pub(crate) const WORKLOAD: Registration = Registration {
-    settings: &[SINK, IRREGULAR_PPM, CHANGES_PPM, TIMEOUT_MS, COMPARES],
+    settings: &[
+        SINK,
+        IRREGULAR_PPM,
+        CHANGES_PPM,
+        TIMEOUT_MS,
+        COMPARES,
+        WATCHES,
+        ADVICE_PPM,
+    ],
     faults: Some(FaultSyntax::of::<SinkFault>().enabled_by(SINK.name)),
     probes: &[
         ("copy_compared", Rate::Expected),
         ("copy_swept", Rate::Expected),
+        ("destination_lost_its_tail", Rate::Expected),
         ("equal_row_not_sent", Rate::Expected),
+        ("excused_refilled_topic", Rate::Excuse(10_000)),
         ("leftover_deleted", Rate::Expected),
+        ("sink_advice_followed", Rate::Expected),
         ("sink_batch_sent", Rate::Expected),
         ("sink_commit_in_doubt", Rate::Expected),
         ("sink_record_skipped", Rate::Expected),
@@ -80,6 +105,7 @@ pub(crate) const WORKLOAD: Registration = Registration {
         ("sink_resumed_inside_a_transaction", Rate::Expected),
         ("sink_rewound", Rate::Expected),
         ("sink_snapshot_suspended", Rate::Expected),
+        ("sink_topic_deleted", Rate::Rare),
         ("table_became_stale", Rate::Expected),
         ("table_read_again", Rate::Expected),
     ],
@@ -95,6 +121,7 @@ pub(crate) const WORKLOAD: Registration = Registration {
                 marks: MarkCheck::default(),
                 once: OnceCheck::default(),
                 kafka: Kafka::default(),
+                stores_offsets: WATCHES.get(env.settings) > 0,
                 rng: Rng::new(env.seed, "sink", 0),
             });
         }
@@ -111,6 +138,8 @@ struct Sinks {
     marks: MarkCheck,
     once: OnceCheck,
     kafka: Kafka,
+    /// Whether all of the sink's epochs have stored the ends of its topics.
+    stores_offsets: bool,
     rng: Rng,
 }
 
@@ -123,6 +152,10 @@ struct Outside {
 impl Workload for Sinks {
     fn strike(&mut self, env: &mut Env<'_>, fault: &Fault) -> Verdict {
         if let Some(outage) = fault.what.downcast::<SinkFault>() {
+            if let SinkFault::LosesTail(batches) = outage {
+                self.lose_tail(env, batches as usize);
+                return Ok(());
+            }
             self.outages.begin(outage);
             env.when_over(fault, move |this: &mut Self, _| {
                 this.outages.end(outage);
@@ -143,6 +176,8 @@ impl Workload for Sinks {
                 .receive(env.now_us, status.scn, &status.executed);
             self.operator
                 .act(env, node, status, &outside.tables.history());
+            self.stores_offsets &= status.cluster_version >= 7 || stored(env).is_none();
+            self.follow_advice(env, node, status);
             self.supervise(env, node, status);
         }
         Ok(())
@@ -215,7 +250,7 @@ impl Workload for Sinks {
             .sink
             .failure
             .as_ref()
-            .filter(|text| text.contains("position topic"))
+            .filter(|text| text.contains("position topic") && !self.once.has_lost_tail())
         {
             return Err(Violation::new("each_change_commits_once", failure.clone()));
         }
@@ -228,7 +263,7 @@ impl Workload for Sinks {
 
     /// In the end, the sink has caught up and all its tables are live.
     fn pending(&mut self, env: &mut Env<'_>) -> Option<String> {
-        let (stored, _) = stored(env)?;
+        let (stored, config) = stored(env)?;
         let last = last_number(env);
         let Assignment {
             position, delivery, ..
@@ -237,7 +272,15 @@ impl Workload for Sinks {
             && stored.jobs().next().is_none()
             && delivery.stale.marks().next().is_none()
             && delivery.snapshot_error.is_none();
-        (!is_settled).then(|| format!("the sink has not settled at {last}: {}", describe(&stored)))
+        if !is_settled {
+            return Some(format!(
+                "the sink has not settled at {last}: {}",
+                describe(&stored)
+            ));
+        }
+        let outside = self.outside.as_ref()?;
+        self.check
+            .unnoticed_loss(&stored, &config, &outside.tables, &outside.destination)
     }
 }
 

@@ -1,4 +1,4 @@
-//! Plays the sink's operator, who changes it at any moment and follows the manual when it is stuck.
+//! Plays the sink's operator, who changes it at any moment and runs the command in its error when it is stuck.
 
 use kingbus_api::sink_settings::SinkSettings;
 use kingbus_api::sink_tables::StaleReason;
@@ -13,6 +13,7 @@ use kingbus_sink::worker::Assignment;
 use kingbus_sink::{Config, OnStale, merge, requests};
 use serde_json::{Value, json};
 
+use super::advice::{change_for, commands};
 use super::runner::checkpoint;
 use super::{CHANGES_PPM, COMPARES, NAME, SINK, Sinks, stored};
 use crate::engine::Env;
@@ -75,13 +76,12 @@ impl Operator {
             Some(seen) if self.rng.chance(500_000) => remedy(env, &seen),
             Some(_) => None,
         };
-        if let Some(change) = change.map(Box::new) {
-            let us = self.rng.below(if is_healed { 1_000 } else { 200_000 });
-            env.request(
+        if let Some(change) = change {
+            request(
+                env,
                 node,
-                us,
-                |token| AdminInput::ChangeCdc { token, change },
-                |_: &mut Sinks, _, _| Ok(()),
+                self.rng.below(if is_healed { 1_000 } else { 200_000 }),
+                change,
             );
         }
     }
@@ -185,10 +185,10 @@ fn remedy(env: &mut Env<'_>, seen: &Seen<'_>) -> Option<CdcChange> {
     if sink.is_paused {
         return Some(CdcChange::Sink(NAME.to_owned(), SinkChange::Resume));
     }
-    if sink.failure.is_some() {
-        let start_over =
-            |_| requests::reset(stored, checkpoint(env, node, with_snapshot(status.scn)));
-        return Some(update(requests::skip(stored).unwrap_or_else(start_over)));
+    if let Some(failure) = &sink.failure {
+        // If it names no command, the operator starts over.
+        let command = commands(failure).last().unwrap_or("sinks reset");
+        return change_for(env, node, status, (stored, config), command);
     }
     if !env.timeline.is_healed() || delivery.stale.marks().next().is_none() {
         return None;
@@ -253,13 +253,23 @@ fn definition(config: &Config) -> SinkDefinition {
     }
 }
 
-fn with_snapshot(scn: Scn) -> StreamPosition {
+pub(super) fn request(env: &mut Env<'_>, node: usize, us: u64, change: CdcChange) {
+    let change = Box::new(change);
+    env.request(
+        node,
+        us,
+        |token| AdminInput::ChangeCdc { token, change },
+        |_: &mut Sinks, _, _| Ok(()),
+    );
+}
+
+pub(super) fn with_snapshot(scn: Scn) -> StreamPosition {
     StreamPosition {
         progress: Some(Progress::initial()),
         ..StreamPosition::after(scn)
     }
 }
 
-fn update(update: SinkUpdate) -> CdcChange {
+pub(super) fn update(update: SinkUpdate) -> CdcChange {
     CdcChange::UpdateSink(NAME.to_owned(), update)
 }

@@ -4,14 +4,16 @@ use kingbus_api::states::NodeRole;
 use kingbus_api::status::Status;
 use kingbus_api::stream_position::StreamPosition;
 use kingbus_base::types::{Index, NodeId};
+use kingbus_base::version::Version;
 use kingbus_log::state::cdc::Checkpoint;
 use kingbus_node::io::{AdminEffect, AdminInput};
 use kingbus_sink::comparison::Filtered;
 use kingbus_sink::worker::{Assignment, Facts, Input, Output};
-use kingbus_sink::{Batch, Failure, Worker};
+use kingbus_sink::{Batch, Failure, TopicState, Worker};
 
 use super::feed::Feed;
 use super::topics::ReadBack;
+use super::watch::Watch;
 use super::{NAME, Sinks, TIMEOUT_MS};
 use crate::engine::trace::Note;
 use crate::engine::{Channel, Env, ProcessId, refusal};
@@ -19,7 +21,7 @@ use crate::models::broker::ProducerEpoch;
 use crate::oracles::{OrderCheck, snapshot_rows_are_current};
 
 pub(super) struct Runner {
-    worker: Worker,
+    pub(super) worker: Worker,
     pub(super) order: OrderCheck,
     pub(super) feed: Option<Feed>,
     /// The sequence of the last request.
@@ -32,6 +34,7 @@ pub(super) struct Runner {
     pub(super) comparisons: u64,
     /// Set if the batch in flight has passed through it.
     filtered: Option<Filtered>,
+    pub(super) watch: Watch,
 }
 
 /// A worker's call of the destination.
@@ -64,7 +67,9 @@ impl Sinks {
             read_back: None,
             comparisons: 0,
             filtered: None,
+            watch: Watch::default(),
         });
+        let version = Version(status.cluster_version);
         ask(
             env,
             node,
@@ -79,12 +84,16 @@ impl Sinks {
                 let observed = Assignment::of(&catalog, NAME).filter(|_| leads);
                 let tables = this.outside.as_ref().map(|outside| &outside.tables);
                 let facts = Facts {
+                    version,
                     has_query_server: true,
                     history: tables.map(|tables| tables.history()),
                     ..Facts::default()
                 };
                 this.runner(node).worker.inform(facts);
                 this.step(env, node, Input::Observed(observed));
+                if !this.runner(node).is_calling {
+                    this.check_a_topic(env, node);
+                }
             },
         );
     }
@@ -152,6 +161,7 @@ impl Sinks {
             Output::Sweep(scn, rules) => self.sweep(env, node, scn, rules),
             Output::Send(mut batch) => {
                 let filtered = self.filter(env, node, &mut batch);
+                self.prepare_topics(env, node, &batch);
                 let runner = self.runner(node);
                 runner.filtered = filtered;
                 runner.order.sends(batch.is_transaction, env.clock_ms(node));
@@ -175,6 +185,7 @@ impl Sinks {
                 runner.is_calling = false;
                 runner.filtered = None;
                 runner.read_back = None;
+                runner.watch = Watch::default();
                 runner.order.closes(env.clock_ms(node));
                 runner.feed.take().expect("it was opened").close(env);
                 later(
@@ -205,26 +216,19 @@ impl Sinks {
         let call = self.start_call(env, node, Input::Sent(Err((0, timed_out()))));
         env.probes.hit("sink_batch_sent");
         let (us, outcome) = self.outages.judge(&mut batch, &mut self.rng);
+        let loses_reply = self.outages.loses_replies();
         env.send(node, Channel::ToService, us, move |this: &mut Self, env| {
             let destination = &mut this.outside.as_mut().expect("there is a sink").destination;
+            let mut offsets = Vec::new();
             if destination.admits(call.sequence) {
-                this.consume(env, &batch);
+                offsets = this.consume(env, &batch);
             } else {
                 env.probes.hit("sink_request_overtaken");
             }
-            reply(env, call, Input::Sent(outcome));
+            offsets.retain(|_| !loses_reply);
+            reply_with_offsets(env, call, offsets, Input::Sent(outcome));
             Ok(())
         });
-    }
-
-    pub(super) fn consume(&mut self, env: &mut Env<'_>, batch: &Batch) {
-        let destination = &mut self.outside.as_mut().expect("there is a sink").destination;
-        let swept: usize = batch
-            .records
-            .iter()
-            .map(|record| destination.apply(record))
-            .sum();
-        env.probes.hit_if(swept > 0, "copy_swept");
     }
 
     pub(super) fn start_call(&mut self, env: &mut Env<'_>, node: usize, on_timeout: Input) -> Call {
@@ -253,6 +257,11 @@ impl Sinks {
     }
 
     pub(super) fn finish(&mut self, env: &mut Env<'_>, call: Call, result: Input) {
+        while self.awaits(call)
+            && let Some(state) = self.runner(call.node).watch.reports.pop_front()
+        {
+            self.report_topic(env, call.node, state);
+        }
         if self.awaits(call) {
             self.runner(call.node).is_calling = false;
             let result = match self.runner(call.node).filtered.take() {
@@ -265,12 +274,26 @@ impl Sinks {
 }
 
 pub(super) fn reply(env: &mut Env<'_>, call: Call, result: Input) {
+    reply_with_offsets(env, call, Vec::new(), result);
+}
+
+pub(super) fn reply_with_offsets(
+    env: &mut Env<'_>,
+    call: Call,
+    offsets: Vec<TopicState>,
+    result: Input,
+) {
     later(
         env,
         call.process,
         Channel::FromService,
         1,
-        move |this, env| this.finish(env, call, result),
+        move |this, env| {
+            if this.awaits(call) {
+                this.runner(call.node).watch.reports.extend(offsets);
+                this.finish(env, call, result);
+            }
+        },
     );
 }
 

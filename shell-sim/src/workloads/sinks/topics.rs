@@ -8,19 +8,15 @@ use kingbus_sink::comparison::{
     Comparison, Filtered, HiddenColumns, JsonCodec, ReadError, Request, Stamp, Swept, TopicRecord,
 };
 use kingbus_sink::worker::Input;
-use kingbus_sink::{Batch, TopicIdentity, TopicState};
+use kingbus_sink::{Batch, TopicState};
 
 use super::Sinks;
 use super::runner::later;
+use super::watch::state_of;
 use crate::engine::{Channel, Env};
 
 /// Small enough for a load or a sweep in several parts.
 const PAGE_RECORDS: usize = 8;
-
-pub(super) const IDENTITY: TopicIdentity = TopicIdentity {
-    id: 1,
-    partitions: 1,
-};
 
 pub(super) struct ReadBack {
     /// Distinguishes it from the runner's earlier ones.
@@ -64,21 +60,16 @@ impl Sinks {
             self.runner(node).read_back = None;
             return self.step(env, node, Input::TopicLoaded(Err(error)));
         }
-        let topics = &self
-            .outside
-            .as_ref()
-            .expect("there is a sink")
-            .destination
-            .topics;
+        let destination = &self.outside.as_ref().expect("there is a sink").destination;
         let runner = self.runners[node].as_mut().expect("it runs");
         let read_back = runner.read_back.as_mut().expect("it is being loaded");
         if read_back.records.is_none() {
-            let records = topics
+            let records = (destination.topics)
                 .get(&read_back.request.topic)
                 .cloned()
                 .unwrap_or_default();
             read_back.unread = read_back.records.insert(records).clone().into();
-            read_back.comparison.start_load(IDENTITY.partitions);
+            read_back.comparison.start_load(1);
         }
         // A long topic has longer pages, so that its load ends in time.
         for _ in 0..=read_back.unread.len() / (4 * PAGE_RECORDS) {
@@ -94,11 +85,10 @@ impl Sinks {
         }
         read_back.comparison.end_load(false);
         read_back.unread = read_back.records.clone().unwrap_or_default().into();
+        let Request { topic, table, .. } = &read_back.request;
         let state = TopicState {
-            name: read_back.request.topic.clone(),
-            table: read_back.request.table.clone(),
-            identity: Some(IDENTITY),
             offsets: Default::default(),
+            ..state_of(destination, topic, table)
         };
         self.step(env, node, Input::TopicLoaded(Ok(state)));
     }

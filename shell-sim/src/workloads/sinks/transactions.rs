@@ -9,7 +9,7 @@ use kingbus_sink::worker::{FenceError, Input};
 use kingbus_sink::{Batch, Failure};
 
 use super::Sinks;
-use super::runner::{Call, later, reply, timed_out};
+use super::runner::{Call, later, reply, reply_with_offsets, timed_out};
 use crate::engine::{Channel, Env};
 use crate::models::broker::{Broker, ProducerEpoch};
 use crate::oracles::{Verdict, epochs_commit_in_order};
@@ -18,9 +18,17 @@ use crate::oracles::{Verdict, epochs_commit_in_order};
 pub(super) struct Kafka {
     /// Each batch with the epoch of the sink that has sent it.
     broker: Broker<(Batch, Index)>,
-    position_record: Option<Bytes>,
+    /// Each with the number of batches up to its own.
+    position_records: Vec<(usize, Bytes)>,
     /// The epoch of the last committed batch.
     epoch: Index,
+}
+
+impl Kafka {
+    pub(super) fn lose_positions_after(&mut self, batch_count: usize) {
+        self.position_records
+            .retain(|(count, _)| *count <= batch_count);
+    }
 }
 
 impl Sinks {
@@ -30,7 +38,11 @@ impl Sinks {
         let us = self.outages.request_us(&mut self.rng);
         env.send(node, Channel::ToService, us, move |this: &mut Self, env| {
             let producer = this.kafka.broker.init();
-            let position_record = this.kafka.position_record.clone();
+            let position_record = this
+                .kafka
+                .position_records
+                .last()
+                .map(|(_, record)| record.clone());
             later(
                 env,
                 call.process,
@@ -107,30 +119,30 @@ impl Sinks {
             committed.is_ok() && !is_acknowledged,
             "sink_commit_in_doubt",
         );
-        reply(
-            env,
-            call,
-            if is_acknowledged {
-                Input::Sent(Ok(()))
-            } else {
-                failed()
-            },
-        );
+        let mut offsets = Vec::new();
         for (batch, epoch) in committed.unwrap_or_default() {
             epochs_commit_in_order(self.kafka.epoch, epoch)?;
             self.kafka.epoch = epoch;
-            self.consume(env, &batch);
-            if let Some(record) = &batch.position_record {
+            offsets.extend(self.consume(env, &batch));
+            if let Some(record) = batch.position_record {
                 let outside = self.outside.as_ref().expect("there is a sink");
                 self.check.check_position(
-                    position_in(record).scn.number(),
+                    position_in(&record).scn.number(),
                     &outside.tables,
                     &outside.destination,
                 )?;
                 self.once.committed(epoch, &batch.records)?;
-                self.kafka.position_record = batch.position_record;
+                let count = outside.destination.batch_count();
+                self.kafka.position_records.push((count, record));
             }
         }
+        let result = if is_acknowledged {
+            Input::Sent(Ok(()))
+        } else {
+            failed()
+        };
+        // The records were acknowledged before the commit was requested.
+        reply_with_offsets(env, call, offsets, result);
         Ok(())
     }
 }
