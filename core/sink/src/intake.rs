@@ -267,6 +267,7 @@ impl Intake {
             self.reads.require_second_repair();
         }
         for Leftover { key, value, .. } in leftovers {
+            self.reads.note_leftover(&key);
             let record = Record {
                 id: format!(
                     "{}/leftover/{:016x}",

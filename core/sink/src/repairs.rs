@@ -186,11 +186,17 @@ impl Repairs {
 impl Automation<'_> {
     /// Whether a read in chunks can make these tables live.
     fn can_succeed(&self, tables: &TableSet, mark: &Mark) -> bool {
+        let has_new_key_or_is_gone = mark.reasons().any(|reason| {
+            matches!(
+                reason,
+                StaleReason::KeyChanged | StaleReason::Dropped | StaleReason::Renamed
+            )
+        });
         let is_lasting = |reason: StaleReason| match reason {
             StaleReason::Unlogged => true,
             // An earlier repair has left them, perhaps for want of a key.
             StaleReason::LeftoverRows | StaleReason::Repeated => {
-                !self.policy.has_markers && mark.reason != StaleReason::KeyChanged
+                !self.policy.has_markers && !has_new_key_or_is_gone
             }
             _ => reason.leaves_rows() && !self.policy.sweeps(),
         };

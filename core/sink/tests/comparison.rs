@@ -169,6 +169,27 @@ fn only_differences_are_sent_and_a_delete_has_the_last_row() {
 }
 
 #[test]
+fn rows_without_a_key_are_deleted_only_while_their_table_is_unused() {
+    let keyless = |id| Record {
+        key: Bytes::new(),
+        ..v(id, 0)
+    };
+    let mut topic = Topic::of(&[keyless(1), keyless(1), keyless(2), v(3, 0)]);
+    let request = request(Purpose::Repair);
+    for record in [keyless(1), v(1, 0)] {
+        assert!(
+            topic
+                .load(&request)
+                .filter(&mut vec![record], &JsonCodec)
+                .is_err()
+        );
+    }
+    let (sent, found) = topic.repair(&request, Vec::new());
+    assert_eq!(sent, [Bytes::new(), Bytes::new(), Bytes::new(), key(3)]);
+    assert_eq!((found.leftover, found.undeletable), (4, 0));
+}
+
+#[test]
 fn only_keys_that_this_sink_wrote_for_this_table_are_deleted() {
     let mut topic = Topic::of(&[v(1, 0), v(2, 0)]);
     topic.append(key(2), v(2, 0).value, Some("another".into()));

@@ -62,6 +62,22 @@ fn action_repair_reads_only_what_can_become_live_without_a_scan() {
 }
 
 #[test]
+fn failed_repair_is_repeated_once_the_table_has_a_new_key_or_is_gone() {
+    use StaleReason::{Altered, Dropped, KeyChanged, LeftoverRows};
+
+    for (reason, is_read) in [(Altered, false), (KeyChanged, true), (Dropped, true)] {
+        let settings =
+            json!({ "kafka": "k", "on_stale": "repair", "repair": "compare", "fencing": false });
+        let mut node = with_history(settings, &["t (id INT PRIMARY KEY)"]);
+        for (scn, reason) in (1..).zip([LeftoverRows, reason, Altered]) {
+            node.feed(mark(scn, "t", reason));
+        }
+        node.wait(5_000);
+        assert_eq!(!node.rereads.is_empty(), is_read, "{reason}");
+    }
+}
+
+#[test]
 fn automatic_repair_that_never_starts_is_overdue() {
     let settings = json!({ "url": "http://d", "on_stale": "repair", "markers": true });
     let mut node = with_history(settings, &["t (id INT PRIMARY KEY)"]);

@@ -55,31 +55,9 @@ impl Comparison {
     ) -> Result<Vec<Leftover>, Error> {
         let mut deletes = Vec::new();
         for record in records {
-            let slot = self
-                .index
-                .find(Digest::of(self.salt, record.partition, &record.key))?;
-            let Some(entry) = slot
-                .entry
-                .filter(|entry| entry.is_leftover && entry.offset == record.offset)
-            else {
+            let Some(writer) = self.take_leftover(record, codec)? else {
                 continue;
             };
-            self.index.put(
-                &slot,
-                Entry {
-                    is_leftover: false,
-                    ..entry
-                },
-            )?;
-            self.leftovers -= 1;
-            if is_foreign(
-                record,
-                entry.writer,
-                Meaning::of(&record.value, &self.request.table, codec),
-            ) {
-                self.unexplained += 1;
-                continue;
-            }
             let hidden = hidden.filter(|hidden| self.may_reveal(record, hidden.rules, codec));
             let visible = hidden.map(|hidden| &*hidden.visible);
             let delete = if visible.is_some_and(|visible| !has_visible_key(record, visible, codec))
@@ -88,19 +66,19 @@ impl Comparison {
                 Err("their keys may have values that the sink now excludes or masks")
             } else {
                 self.note(DifferenceKind::Leftover, || key_text(&record.key, codec));
-                self.check_delete(record, entry.writer, codec)
-                    .and_then(|()| {
-                        codec
-                            .delete(&record.value, at, visible)
-                            .ok_or("they cannot be decoded")
-                    })
+                self.check_delete(record, writer, codec).and_then(|()| {
+                    codec
+                        .delete(&record.value, at, visible)
+                        .ok_or("they cannot be decoded")
+                })
             };
             match delete {
                 Ok(value) => deletes.push(Leftover {
                     key: record.key.clone(),
                     value,
-                    may_delete_other_row: self.note_spelling(&record.key, true, codec)?.are_several
-                        || self.has_old_key(record, codec),
+                    may_delete_other_row: !record.key.is_empty()
+                        && (self.note_spelling(&record.key, true, codec)?.are_several
+                            || self.has_old_key(record, codec)),
                 }),
                 Err(reason) => {
                     self.differences.undeletable += 1;
@@ -111,6 +89,44 @@ impl Comparison {
             }
         }
         Ok(deletes)
+    }
+
+    /// Returns who wrote a record, if it is a leftover that is not another producer's.
+    fn take_leftover(
+        &mut self,
+        record: &TopicRecord,
+        codec: &dyn Codec,
+    ) -> Result<Option<Writer>, Error> {
+        let meaning = || Meaning::of(&record.value, &self.request.table, codec);
+        let writer = Writer::of(record.sink.as_deref(), &self.sink);
+        if record.key.is_empty()
+            && let Some(count @ 1..) = &mut self.keyless_leftovers
+        {
+            let meaning = meaning();
+            let is_leftover = meaning.may_be_row() && !is_foreign(record, writer, meaning);
+            *count -= u64::from(is_leftover);
+            return Ok(is_leftover.then_some(writer));
+        }
+        let slot = self
+            .index
+            .find(Digest::of(self.salt, record.partition, &record.key))?;
+        let Some(entry) = slot
+            .entry
+            .filter(|entry| entry.is_leftover && entry.offset == record.offset)
+        else {
+            return Ok(None);
+        };
+        self.index.put(
+            &slot,
+            Entry {
+                is_leftover: false,
+                ..entry
+            },
+        )?;
+        self.leftovers -= 1;
+        let is_foreign = is_foreign(record, writer, meaning());
+        self.unexplained += u64::from(is_foreign);
+        Ok((!is_foreign).then_some(writer))
     }
 
     /// Whether a record may have a value that is now hidden. Its delete would publish that value again.
@@ -135,7 +151,8 @@ impl Comparison {
         if writer != Writer::ThisSink {
             return Err("nothing proves that this sink wrote them");
         }
-        if record.partition != partition_of(&record.key, self.partitions) {
+        if !record.key.is_empty() && record.partition != partition_of(&record.key, self.partitions)
+        {
             return Err("they were written before partitions were added");
         }
         if self.partitions > 1 && self.has_old_key(record, codec) {

@@ -94,6 +94,10 @@ impl Meaning {
         }
     }
 
+    pub(super) fn may_be_row(self) -> bool {
+        matches!(self, Meaning::Row(_) | Meaning::Undecodable)
+    }
+
     pub(super) fn row(self) -> Option<u64> {
         match self {
             Meaning::Row(hash) => Some(hash),

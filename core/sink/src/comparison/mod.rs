@@ -8,6 +8,9 @@
 //!
 //! Changes pass the filter during all three steps. A key that has passed it is never a leftover.
 //!
+//! Rows without a key cannot be compared. A repair deletes them all if the table is empty or gone, as the
+//! scratch table of a migration is. It does no harm there to delete a row twice.
+//!
 //! It sees records as Kafka stores them, so it comes after the Avro encoder.
 
 mod index;
@@ -119,6 +122,10 @@ pub struct Comparison {
     has_expired: bool,
     /// The entries that are leftovers so far, or that the sweep has yet to find.
     leftovers: u64,
+    /// The same for rows without a key, which have no entries. `None` if the topic has none.
+    keyless_leftovers: Option<u64>,
+    /// Whether a row or a change of the table has passed the filter.
+    is_table_in_use: bool,
     /// The offset of each partition's last end marker, at which a consumer may have deleted earlier rows.
     end_markers: BTreeMap<i32, i64>,
     /// The offset of the last delete with each format of key.
@@ -154,6 +161,8 @@ impl Comparison {
             has_filtered_during_load: false,
             has_expired: false,
             leftovers: 0,
+            keyless_leftovers: None,
+            is_table_in_use: false,
             end_markers: BTreeMap::new(),
             deletes: BTreeMap::new(),
             old_key_delete: None,
@@ -179,14 +188,18 @@ impl Comparison {
         for record in records {
             let meaning = Meaning::of(&record.value, &self.request.table, codec);
             let writer = Writer::of(record.sink.as_deref(), &self.sink);
-            let may_be_row = meaning.row().is_some() || meaning == Meaning::Undecodable;
+            let may_be_row = meaning.may_be_row();
             let is_foreign = is_foreign(record, writer, meaning);
             let is_leftover =
                 may_be_row && (!is_foreign || self.request.purpose == Purpose::Verification);
             if meaning == Meaning::EndMarker {
                 self.end_markers.insert(record.partition, record.offset);
             } else if record.key.is_empty() && may_be_row && !is_foreign {
-                return Err(Error::NoKey);
+                if self.is_table_in_use || self.request.purpose == Purpose::Verification {
+                    return Err(Error::NoKey);
+                }
+                *self.keyless_leftovers.get_or_insert(0) += 1;
+                continue;
             }
             let mut entry = Entry {
                 offset: record.offset,
@@ -242,7 +255,7 @@ impl Comparison {
 
     /// Whether the sweep needs more of the topic. The table must have been read to its end.
     pub fn has_leftovers(&self) -> bool {
-        self.leftovers > 0
+        self.leftovers > 0 || self.keyless_leftovers > Some(0)
     }
 
     /// Returns why a topic without differences may still not equal the table, once it has been swept.
@@ -306,8 +319,14 @@ impl Comparison {
 
     /// Returns whether the record need not be sent.
     fn take(&mut self, record: &Record, codec: &dyn Codec) -> Result<bool, Error> {
-        if record.key.is_empty() && record.route.table == self.request.table {
-            return Err(Error::NoKey);
+        if record.kind == RecordKind::Leftover && record.key.is_empty() {
+            return Ok(false);
+        }
+        if record.kind != RecordKind::Leftover && record.route.table == self.request.table {
+            self.is_table_in_use = true;
+            if record.key.is_empty() || self.keyless_leftovers.is_some() {
+                return Err(Error::NoKey);
+            }
         }
         let partition = partition_of(&record.key, self.partitions);
         if record.kind == RecordKind::Leftover {

@@ -160,6 +160,11 @@ impl Reads {
             .take_if(|tables| tables.len() > KEYLESS_TABLES_MAX);
     }
 
+    /// Gives a leftover without a key an ID of its own.
+    pub(crate) fn note_leftover(&mut self, key: &[u8]) {
+        self.keyless_rows += u64::from(key.is_empty());
+    }
+
     /// Returns the hash in a snapshot row's ID. After a new start marker, a row must not look repeated.
     pub(crate) fn row_hash(&self, route: &Route, key: &[u8]) -> u64 {
         let sequence = self.projected.sequence;

@@ -86,6 +86,17 @@ fn new_sink_repairs_what_it_can_and_raises_an_alert_for_the_rest() {
     stage.run(&["ALTER TABLE d.log ADD n INT DEFAULT 1"]);
     wait::until("an operator is needed", || is_raised(&stage).then_some(()));
     assert_eq!(Broker::shared().records(&format!("{sink}.d.log")).len(), 1);
+
+    stage.run(&["INSERT INTO d.log SELECT * FROM d.log", "DROP TABLE d.log"]);
+    wait::until("the dropped table is repaired", || {
+        (!run(&stage, &format!("sinks show {sink}")).contains("d.log")).then_some(())
+    });
+    let records = Broker::shared().records(&format!("{sink}.d.log"));
+    let deletes = Vec::from_iter(records.iter().filter(|one| one["value"]["op"] == "d"));
+    assert!(
+        deletes.len() == 2 && deletes[0]["id"] != deletes[1]["id"],
+        "{records:?}"
+    );
 }
 
 #[test]
