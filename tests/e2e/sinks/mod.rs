@@ -1,5 +1,6 @@
 //! Tests sinks with Apache Kafka and with webhooks.
 
+mod application;
 mod avro;
 mod brokers;
 mod copy;
