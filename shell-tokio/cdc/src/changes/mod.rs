@@ -166,6 +166,7 @@ impl Streams {
             schema,
             out: Vec::new(),
             flushed: Instant::now(),
+            yielded: Instant::now(),
         };
         node.tasks.spawn(stream.run(dump));
         Ok(())

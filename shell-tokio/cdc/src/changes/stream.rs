@@ -41,6 +41,9 @@ const LARGE_LINES_BYTES: usize = 1 << 20;
 /// Shorter runs of events are decoded without waiting for a turn.
 const TURN_BYTES_MIN: usize = 16 << 10;
 
+/// A busy stream yields its thread this often. Each time costs system calls, and may wake another thread.
+const TIME_SLICE: Duration = Duration::from_millis(1);
+
 /// Slightly shorter than the node's heartbeat interval, so that every node heartbeat produces a
 /// heartbeat line.
 const HEARTBEAT: Duration = Duration::from_millis(HEARTBEAT_MS * 9 / 10);
@@ -74,6 +77,7 @@ pub(super) struct Stream {
     pub(super) out: Vec<u8>,
     /// When lines were last sent.
     pub(super) flushed: Instant,
+    pub(super) yielded: Instant,
 }
 
 /// Events that are being decoded.
@@ -228,7 +232,8 @@ impl Stream {
     }
 
     async fn flush_if_due(&mut self, has_caught_up: bool) -> Result<(), Refusal> {
-        let silence = self.flushed.elapsed();
+        let now = Instant::now();
+        let silence = now - self.flushed;
         if silence >= HEARTBEAT && self.out.is_empty() {
             self.changes.put_heartbeat(&mut self.out);
         }
@@ -238,8 +243,15 @@ impl Stream {
         if has_caught_up || silence >= HEARTBEAT {
             self.flush().await?;
         }
-        tokio::task::yield_now().await;
+        self.yield_if_due(now).await;
         Ok(())
+    }
+
+    async fn yield_if_due(&mut self, now: Instant) {
+        if now - self.yielded >= TIME_SLICE {
+            tokio::task::yield_now().await;
+            self.yielded = Instant::now();
+        }
     }
 
     /// Decodes the events, or those before the point where the stream needs another dump.
@@ -317,8 +329,8 @@ impl Stream {
     async fn take(&mut self, events: &[u8]) -> Result<usize, Refusal> {
         let mut _turn = None;
         if events.len() >= TURN_BYTES_MIN || self.changes.has_more() {
-            _turn = self.streams.turns.acquire().await.ok();
-            tokio::task::yield_now().await;
+            _turn = self.streams.turns.clone().acquire_owned().await.ok();
+            self.yield_if_due(Instant::now()).await;
         }
         // A large row can take longer than a sink's lease.
         if self.changes.holds_shared_memory() {
