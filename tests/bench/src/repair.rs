@@ -1,10 +1,12 @@
-//! Measures the repair of 10 rows of a large table, in a Kafka topic.
+//! Measures the repair of 10 rows of a large table, in a Kafka topic, and how it delays another table.
 
-use std::time::Instant;
+use std::thread;
+use std::time::{Duration, Instant};
 
 use kingbus_harness::cdc::Stage;
 use kingbus_harness::kafka::{self, Broker};
 use kingbus_harness::wait;
+use mysql::prelude::Queryable as _;
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
 use rdkafka::{ClientConfig, Message as _, Offset, TopicPartitionList};
 
@@ -19,7 +21,10 @@ pub(crate) fn run(arguments: &Arguments, figures: &mut Results) {
     let broker = Broker::start(&stage.scratch, &[]);
     let name = kafka::unique("repair");
     let topic = format!("{name}.shop.t");
+    let probes = format!("{name}.shop.u");
+    stage.run(&["CREATE TABLE shop.u (id SERIAL PRIMARY KEY)"]);
     broker.create_topic(&topic, 1, &[]);
+    broker.create_topic(&probes, 1, &[]);
     let add = [
         "sinks",
         "add",
@@ -42,13 +47,32 @@ pub(crate) fn run(arguments: &Arguments, figures: &mut Results) {
             "UPDATE shop.t SET customer = customer + 1 LIMIT 5",
         ]);
         let consumer = consume_from_end(&broker, &topic);
+        let probes = consume_from_end(&broker, &probes);
+        let mut source = stage.source.connect();
+        let mut probe = || {
+            source
+                .query_drop("INSERT INTO shop.u VALUES ()")
+                .expect("a commit");
+            let committed = Instant::now();
+            probes
+                .poll(wait::timeout())
+                .expect("a probe in time")
+                .expect("a record");
+            committed.elapsed()
+        };
+        probe();
         let idle = stage.cluster.nodes[0].process().resident_bytes();
         let started = Instant::now();
         stage
             .node()
             .succeeds(&["sinks", "repair", &name, "--tables", "shop.t"]);
-        wait_live(&stage, &name);
+        let mut delay = Duration::ZERO;
+        while !is_live(&stage, &name) {
+            delay = delay.max(probe());
+            thread::sleep(Duration::from_millis(100));
+        }
         figures.add("sink_repair_s", "s", started.elapsed().as_secs_f64());
+        figures.add("sink_repair_delay_ms", "ms", delay.as_secs_f64() * 1e3);
         let peak = stage.cluster.nodes[0].process().resident_bytes_peak();
         figures.add("sink_repair_added_mib", "MiB", (peak - idle) as f64 / MIB);
         let records = std::iter::from_fn(|| consumer.poll(wait::seconds(2)));
@@ -59,9 +83,13 @@ pub(crate) fn run(arguments: &Arguments, figures: &mut Results) {
 
 fn wait_live(stage: &Stage, sink: &str) {
     wait::until("the table is live", || {
-        std::thread::sleep(wait::seconds(1) / 4);
-        (get(stage, &format!("/v1/sinks/{sink}"))["tables"][0]["state"] == "live").then_some(())
+        thread::sleep(wait::seconds(1) / 4);
+        is_live(stage, sink).then_some(())
     });
+}
+
+fn is_live(stage: &Stage, sink: &str) -> bool {
+    get(stage, &format!("/v1/sinks/{sink}"))["tables"][0]["state"] == "live"
 }
 
 fn consume_from_end(broker: &Broker, topic: &str) -> BaseConsumer {

@@ -206,6 +206,7 @@ impl Measured<'_> {
             ("sink_latency_ms", 20.0),
             ("sink_repair_rows_sent", 10.0),
             ("sink_repair_added_mib", 100.0),
+            ("sink_repair_delay_ms", 1_000.0),
             ("history_ms", 50.0),
             ("row_index_percent", 25.0),
             ("schema_read_s", 10.0),
