@@ -10,7 +10,7 @@ use crate::provenance::Fact;
 
 impl History {
     /// Whether a table, or one of its columns (in lower case), is known never to have existed.
-    pub(crate) fn never_had(&self, name: &Name, column: Option<&str>) -> bool {
+    pub fn never_had(&self, name: &Name, column: Option<&str>) -> bool {
         let is_it = |table: &Name| self.key(table) == self.key(name);
         if self.now(name) == State::Absent {
             let database = (name.0.clone(), String::new());

@@ -64,11 +64,16 @@ export function historyPage({ query, signal }) {
  * @param {Schema<'RowHistory'>} history
  * @param {(change: Schema<'RowChange'>) => void} onUndo
  */
-function historyView({ changes, truncated, stale, as_of: state }, onUndo) {
+function historyView(history, onUndo) {
+  const { changes, truncated, stale, as_of: state } = history;
   const absent = state?.exists === false ? 'It did not exist.' : 'The searched binlog does not tell.';
   return [
     stale && banner('warning', `This history may be incomplete: ${stale}`),
     truncated && banner('warning', 'This history is truncated. Narrow it with `kingbus history`.'),
+    history.start_purged && banner('warning', 'The binlog starts after the requested time.'),
+    history.renamed_from && banner('warning', `Earlier changes are under the name ${history.renamed_from}.`),
+    history.unlogged_cascades &&
+      banner('warning', 'A foreign key can change this row without the source logging that.'),
     state && facts([['At that time', state.row ? mono(details({ op: 'read', after: state.row })) : absent]]),
     state?.uncertain && banner('warning', 'The binlog may not show every change of this row.'),
     table([...changes].reverse(), [

@@ -111,8 +111,12 @@ pub(crate) async fn history(
         .tracker
         .current(&streams.node)
         .await
-        .map_err(Refusal::unavailable)?
-        .unwrap_or_default();
+        .map_err(Refusal::unavailable)?;
+    let is_unknown = stale.is_none()
+        && schema
+            .as_ref()
+            .is_some_and(|known| known.never_had(&name, None));
+    let schema = schema.unwrap_or_default();
     // An error or a lookup in the index could reveal a hidden key.
     let mut rules = privileges.clone().for_source(folds_case);
     rules.follow_renames(schema.renames(), u64::MAX);
@@ -153,6 +157,14 @@ pub(crate) async fn history(
         lineage.end_search();
     }
     let mut history = lineage.finish()?;
+    // The binlog can be older than the schema history.
+    if is_unknown && history.changes.is_empty() {
+        let text = format!(
+            "{}.{} does not exist. Check its spelling and case.",
+            name.0, name.1
+        );
+        return Err(Refusal::new(ErrorCode::NotFound, text).into());
+    }
     if let Some(wanted) = query.connection {
         let changes = &mut history.changes;
         changes.retain(|change| change.connection.is_none_or(|id| id == wanted));
