@@ -30,6 +30,11 @@ async function hostileNames(ui, { hostile, gtid, webhook }) {
   // Nothing is being committed, so this change is from before the page was opened.
   await ui.open('Row changes');
   await seesAsText(ui.row('insert'), `d.${hostile}`);
+  await ui.sees(ui.row('update'), /"…x+ " → …x+/);
+  await page.getByLabel('Contains').fill('C:\\temp');
+  await page.getByRole('button', { name: 'Apply' }).click();
+  await ui.sees(ui.row('update'), 'd.notes');
+  assert.equal(await ui.row(hostile).count(), 0);
 
   await page.goto(`${page.url().split('#')[0]}#${gtid}`);
   await ui.sees(ui.region('Find a transaction'), gtid, 'binlog.00000');
@@ -38,14 +43,23 @@ async function hostileNames(ui, { hostile, gtid, webhook }) {
   await ui.sees(page.getByRole('main'), 'Finished');
   assert.equal(await ui.row('insert').count(), 1);
 
-  await ui.open('Row history');
-  await page.getByLabel('Table', { exact: true }).fill(`d.${hostile}`);
-  await page.getByLabel('Key').fill('18446744073709551615');
-  await page.getByRole('button', { name: 'Search' }).click();
-  await seesAsText(ui.row('insert'), '=18446744073709551615');
+  await page.getByRole('link', { name: 'History', exact: true }).click();
+  await seesAsText(ui.region('Changes of a row').getByRole('row'), 'insert', '=18446744073709551615');
   await page.getByRole('button', { name: 'Undo SQL' }).click();
   await seesAsText(ui.region('Undo SQL'), 'DELETE FROM', hostile, '18446744073709551615');
+  await page.getByRole('button', { name: 'Copy' }).click();
+  await page.getByRole('button', { name: 'Copied' }).waitFor();
+  assert.match(await page.evaluate(() => String(document.getSelection())), /DELETE FROM/);
   await ui.look('history');
+  await page.getByLabel('Table', { exact: true }).fill('d.nosuch');
+  await page.getByRole('button', { name: 'Search' }).click();
+  await page.reload();
+  await ui.sees(ui.region('Changes of a row'), 'd.nosuch does not exist');
+
+  await ui.open('Sinks');
+  await page.getByRole('button', { name: 'Add a sink' }).click();
+  await page.goBack();
+  await ui.dialog.waitFor({ state: 'detached' });
   await sinks(ui, webhook);
 }
 
@@ -182,7 +196,7 @@ async function rowChanges(ui) {
   assert.equal(await ui.row('shop.writes').count(), before);
   await page.getByRole('button', { name: 'Resume' }).click();
   await ui.row('shop.writes').nth(Math.min(before + 5, 199)).waitFor();
-  const gtids = await page.locator('td a').allInnerTexts();
+  const gtids = await page.locator('td[data-label=GTID] a').allInnerTexts();
   const numbers = gtids.map((gtid) => Number(gtid.split(':')[1]));
   assert.deepEqual(numbers, numbers.map((_, index) => numbers[0] - index));
 

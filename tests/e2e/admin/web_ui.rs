@@ -31,6 +31,9 @@ fn put(node: &Node, path: &str, body: &Value) {
 fn every_page_works_and_shows_hostile_names_as_text() {
     let statements = [
         "CREATE DATABASE d",
+        "CREATE TABLE d.notes (id INT PRIMARY KEY, t TEXT)",
+        r"INSERT INTO d.notes VALUES (1, CONCAT('C:\\temp', REPEAT('x', 300), ' '))",
+        "UPDATE d.notes SET t = TRIM(t)",
         &format!("CREATE TABLE d.`{HOSTILE}` (id BIGINT UNSIGNED PRIMARY KEY, t TEXT)"),
         &format!("INSERT INTO d.`{HOSTILE}` VALUES (18446744073709551615, '{HOSTILE}\u{202e}')"),
     ];

@@ -45,7 +45,7 @@ export class ChangeStream {
 
   /**
    * @param {{ tables: string, after: string, until: string }} query
-   * @param {(change: Change, line: string) => void} onChange
+   * @param {(change: Change) => void} onChange
    */
   constructor(query, onChange) {
     this.#query = { ...query, errors: 'skip' };
@@ -94,10 +94,10 @@ export class ChangeStream {
       const change = parseRows(line);
       if (change.op === 'error') throw new ApiError(503, change.text ?? 'The stream has ended.');
       // A warning belongs to no transaction.
-      if (change.op === 'warning') this.#onChange(change, line);
+      if (change.op === 'warning') this.#onChange(change);
       else if (change.op !== 'heartbeat' && repeated-- <= 0) {
         this.#delivered += 1;
-        this.#onChange(change, line);
+        this.#onChange(change);
       }
       if (change.last || change.op === 'heartbeat' && change.scn !== undefined) {
         this.#query.after = String(change.scn);

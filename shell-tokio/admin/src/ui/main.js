@@ -208,6 +208,7 @@ find('#sign-out').addEventListener('click', () => {
   location.reload();
 });
 addEventListener('hashchange', () => {
+  document.querySelector('dialog')?.close();
   navigate();
   scrollTo(0, 0);
 });

@@ -30,13 +30,22 @@ pub(crate) fn overview(all: &Overview, colours: bool) -> String {
         out += &(text::alerts(&alerts(all), colours) + "\n");
     }
     let nodes = all.nodes.iter().map(|node| {
+        // The node's own counts leave out the default stream.
+        let stored = all
+            .streams
+            .iter()
+            .filter(|one| one.nodes.contains(&node.node));
+        let led = all
+            .streams
+            .iter()
+            .filter(|one| one.leader == Some(node.node));
         let state = if node.reachable { "up" } else { "unreachable" };
         [
             node.node.to_string(),
             format!("{state}{}", if node.drained { ", drained" } else { "" }),
             or_dash(node.zone.as_ref()),
-            node.streams.to_string(),
-            node.leaders.to_string(),
+            stored.count().to_string(),
+            led.count().to_string(),
             or_dash(node.replicas),
             or_dash(node.free_bytes.map(units::bytes)),
             or_dash(node.admin.as_ref()),

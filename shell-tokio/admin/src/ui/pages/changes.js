@@ -5,7 +5,7 @@ import {
   badge, banner, button, h, mono, panel, render, selectFilter, table, textInput, toolbar,
 } from '../dom.js';
 import { dateTime } from '../format.js';
-import { details, gtidLink, operationBadge } from '../row-change.js';
+import { details, gtidLink, historyLink, operationBadge, searchText } from '../row-change.js';
 
 /** @import { Change } from '../change-stream.js' */
 
@@ -33,8 +33,8 @@ export function changesPage({ query, signal }) {
     const [wanted, needle] = [operation.value, contains.value.trim().toLowerCase()];
     const range = { tables: tables.value.trim(), after: after.value.trim(), until: until.value.trim() };
     rows = [];
-    return new ChangeStream(range, (change, line) => {
-      if (wanted && change.op !== wanted || needle && !line.toLowerCase().includes(needle)) return;
+    return new ChangeStream(range, (change) => {
+      if (wanted && change.op !== wanted || needle && !searchText(change).includes(needle)) return;
       if (rows.push(change) > ROWS_MAX) rows.shift();
       isDirty = true;
     });
@@ -77,5 +77,6 @@ function changeTable(rows) {
     ['Table', (change) => [change.database, change.table].filter(Boolean).join('.'), 'name'],
     ['Change', (change) => mono(details(change)), 'wide'],
     ['GTID', gtidLink, 'nowrap'],
+    ['Row', historyLink, 'nowrap'],
   ], 'No matching change has arrived.');
 }

@@ -46,6 +46,8 @@ export function historyPage({ query, signal }) {
     const tables = inputs.table.value.trim();
     const parameters =
       Object.fromEntries(Object.entries(inputs).map(([name, it]) => [name, it.value.trim()]));
+    const given = new URLSearchParams(Object.entries(parameters).filter(([, value]) => value));
+    window.history.replaceState(null, '', `${location.href.split('#')[0]}#/history?${given}`);
     render(undo);
     load(results, '/v1/row-history', parameters, (body) => historyView(parseRows(body), async (change) => {
       const scope = { target: change.gtid, tables, keys: JSON.stringify(change.key) };
@@ -92,7 +94,17 @@ function historyView(history, onUndo) {
  * @param {Schema<'UndoSql'>} undo
  */
 function undoView(gtid, { summary, sql }) {
-  return panel('Undo SQL', muted('Nothing has been executed'),
+  return panel('Undo SQL',
+    h('div', { class: 'summary' }, muted('Nothing has been executed'), copyButton()),
     banner('notice', `This reverses one row. For the whole transaction, run \`kingbus undo ${gtid}\`.`),
-    h('pre', { class: 'muted' }, summary), h('pre', { class: 'mono' }, sql));
+    h('pre', { class: 'muted' }, summary), h('pre', { id: 'undo-sql', class: 'mono' }, sql));
+}
+
+/** The clipboard API would need HTTPS. */
+function copyButton() {
+  const copy = button('Copy', () => {
+    getSelection()?.selectAllChildren(/** @type {Element} */ (document.getElementById('undo-sql')));
+    render(copy, document.execCommand('copy') ? 'Copied' : 'Selected');
+  });
+  return copy;
 }

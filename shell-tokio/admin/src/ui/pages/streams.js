@@ -60,7 +60,7 @@ export function streamsPage({ isAdmin }) {
       all = status.overview ?? EMPTY;
       render(alerts, all.alerts.map((one) => mergedAlert(one, setFilter)));
       render(tiles, totals(all));
-      render(nodes, nodeTable(all.nodes));
+      render(nodes, nodeTable(all));
       showList();
     },
   };
@@ -144,8 +144,9 @@ function tile(label, tone, value, detail) {
     h('h2', {}, label), h('strong', { class: emphasis }, value), muted(detail));
 }
 
-/** @param {Schema<'NodeOverview'>[]} nodes */
-function nodeTable(nodes) {
+/** @param {Schema<'Overview'>} overview */
+function nodeTable({ nodes, streams: all }) {
+  // The nodes' own counts leave out the default stream.
   return table(nodes, [
     ['Node', ({ node }) => h('strong', {}, node)],
     ['State', ({ reachable, drained, streams }) => [
@@ -154,8 +155,8 @@ function nodeTable(nodes) {
     ]],
     ['Zone', ({ zone }) => zone],
     ['Admin address', ({ admin }) => admin],
-    ['Streams', ({ streams }) => streams, 'number'],
-    ['Leaders', ({ leaders }) => leaders, 'number'],
+    ['Streams', ({ node }) => all.filter((one) => one.nodes.includes(node)).length, 'number'],
+    ['Leaders', ({ node }) => all.filter((one) => one.leader === node).length, 'number'],
     ['Replicas', ({ replicas }) => replicas, 'number'],
     ['Binlog', ({ retained_bytes: size }) => size !== null && bytes(size), 'number'],
     ['Free', ({ free_bytes: free }) => free !== null && bytes(free), 'number'],
