@@ -79,14 +79,20 @@ fn links_lead_somewhere() {
 #[test]
 fn every_page_is_in_the_table_of_contents() {
     let docs = root().join("docs");
-    let contents = std::fs::read_to_string(docs.join("SUMMARY.md")).expect("text");
+    let books = ["SUMMARY.md", "INTERNALS.md"];
+    let contents = books
+        .map(|name| std::fs::read_to_string(docs.join(name)).expect("text"))
+        .concat();
     // findings.md is only a redirect, for the alert rules of earlier releases.
     let listed = links(&contents).map(|(_, link)| link);
-    let listed = Vec::from_iter(listed.chain(["SUMMARY.md", "findings.md"]).map(Path::new));
+    let listed = Vec::from_iter(listed.chain(books).chain(["findings.md"]).map(Path::new));
     let mut lost = Vec::new();
     for (page, _) in files("docs", ".md") {
         if !listed.contains(&page.strip_prefix(&docs).expect("in the tree")) {
-            lost.push(format!("{}: not in docs/SUMMARY.md", page.display()));
+            lost.push(format!(
+                "{}: in neither docs/SUMMARY.md nor docs/INTERNALS.md",
+                page.display()
+            ));
         }
     }
     none("pages that nobody finds", lost);
