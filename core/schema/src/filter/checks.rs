@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::pattern::Glob;
-use super::{Selection, TablePattern, Treatment};
+use super::{Selection, TablePattern, Treatment, shadow};
 use crate::{History, Name, fold_case};
 
 /// Beside a wildcard, a shorter word resembles too many others.
@@ -31,6 +31,7 @@ impl Selection {
             let patterns = self
                 .excluded
                 .iter()
+                .filter(|pattern| !shadow::is_exclusion(&pattern.text()))
                 .chain(self.columns.iter().map(|rule| &rule.table));
             misspelled.extend(
                 patterns
@@ -210,6 +211,7 @@ mod tests {
         let mut history = tracked(&[
             ("cards", "id INT, past_due INT"),
             ("card5", "id INT"),
+            ("_cards_OLD", "id INT"),
             ("users_2027", "id INT, work_email TEXT"),
         ]);
         ddl(&mut history, 12, "DROP TABLE card5");
@@ -227,6 +229,7 @@ mod tests {
             ("", "d.usres*.id", true),
             ("", "*.*usrs_*.id", true),
             ("!*.crads**,!dd*.*,!test.*,!*.secrets", "", false),
+            (&shadow::exclusions(), "", false),
             ("!d.cards_*,!d.users_2028*", "", false),
         ] {
             let selection: Selection = tables.parse().expect("valid");

@@ -48,7 +48,6 @@ impl Selection {
         for (name, columns) in selected {
             check(name, &columns.unwrap_or_default());
         }
-        let shadows = shadow::exclusions();
         let typos = old.misspelled(history, &Selection::default());
         let columns = (old.columns.iter()).map(|rule| match rule.treatment {
             Treatment::Include => (&rule.table, Some(Glob::any())),
@@ -59,7 +58,7 @@ impl Selection {
                 Some(column) => format!("{}.{}", tables.text(), column.filled("*")),
                 None => tables.text(),
             };
-            let is_of_shadows = column.is_none() && shadows.split(',').any(|one| one[1..] == text);
+            let is_of_shadows = column.is_none() && shadow::is_exclusion(&text);
             if is_of_shadows || typos.contains(&text) || typos.contains(&tables.text()) {
                 continue;
             }

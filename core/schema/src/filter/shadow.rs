@@ -40,6 +40,11 @@ pub fn exclusions() -> String {
     patterns.join(",") + ",!*.lhmn_*,!*.lhma_*"
 }
 
+/// Whether a pattern is one of those, without its `!`.
+pub(super) fn is_exclusion(pattern: &str) -> bool {
+    exclusions().split(',').any(|one| one[1..] == *pattern)
+}
+
 /// Whether this may be the truncated name of a shadow table of `original`.
 pub(super) fn is_truncated(table: &str, original: &str) -> bool {
     let [kept, original] =
