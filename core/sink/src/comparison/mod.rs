@@ -8,8 +8,8 @@
 //!
 //! Changes pass the filter during all three steps. A key that has passed it is never a leftover.
 //!
-//! Rows without a key cannot be compared. A repair deletes them all if the table is empty or gone, as the
-//! scratch table of a migration is. It does no harm there to delete a row twice.
+//! Rows without a key cannot be compared. A repair deletes them all if the table is gone, as the scratch
+//! table of a migration is. It does no harm then to delete a row twice.
 //!
 //! It sees records as Kafka stores them, so it comes after the Avro encoder.
 
