@@ -1,5 +1,7 @@
 //! Generates the command reference from the clap definitions.
 
+use std::collections::BTreeMap;
+
 use clap::{Arg, Command};
 use kingbus_cli::help;
 
@@ -50,6 +52,8 @@ const TO_OVERVIEW: &str = "
 See [commands.md](commands.md) for `--json`, the connection options and the exit codes.
 ";
 
+const COLUMNS: [&str; 3] = ["option", "default", "meaning"];
+
 /// A command that has only the connection options.
 const CONNECTS_ONLY: &str = "health";
 
@@ -85,8 +89,8 @@ pub(crate) fn pages() -> (String, Vec<(&'static str, String)>) {
         let mut same = shared.iter().filter(|known| *known == argument);
         same.any(|known| known.get_help() == argument.get_help())
     };
-    let head = ["option", "default", "meaning"];
     let (mut pages, mut topics, mut offline) = (Vec::new(), Vec::new(), Vec::new());
+    let mut described = Described::default();
     for (name, title, groups) in TOPICS {
         let groups = help::GROUPS
             .iter()
@@ -113,13 +117,9 @@ pub(crate) fn pages() -> (String, Vec<(&'static str, String)>) {
             );
             page += &format!("\n```\n{}\n```\n", examples.join("\n"));
             let connects = arguments(command).any(|argument| argument.get_long() == Some("admin"));
-            let rows: Vec<_> = arguments(command)
-                .filter(|argument| !(connects && is_shared(argument)))
-                .map(row)
-                .collect();
-            if !rows.is_empty() {
-                page += &table(head, rows);
-            }
+            let own = arguments(command).filter(|argument| !(connects && is_shared(argument)));
+            let link = format!("[`{path}`]({name}.md#{})", path.replace(' ', "-"));
+            page += &described.options(own, &link);
             if !connects {
                 offline.push(format!("`{path}`"));
             }
@@ -136,9 +136,45 @@ pub(crate) fn pages() -> (String, Vec<(&'static str, String)>) {
          options, except {}:\n{}",
         table(["page", "commands"], topics),
         offline.join(", "),
-        table(head, shared.iter().map(|argument| row(argument)))
+        table(COLUMNS, shared.iter().map(|argument| row(argument)))
     );
     (overview, pages)
+}
+
+/// The rows of options, each with a link to the first command that has it.
+#[derive(Default)]
+struct Described(BTreeMap<[String; 3], String>);
+
+impl Described {
+    /// Describes a command's new options, and refers to other commands for the rest.
+    fn options<'a>(&mut self, arguments: impl Iterator<Item = &'a Arg>, link: &str) -> String {
+        let mut rows = Vec::new();
+        let mut shared = BTreeMap::<String, Vec<String>>::new();
+        for argument in arguments {
+            let first = self
+                .0
+                .entry(row(argument))
+                .or_insert_with(|| link.to_owned());
+            match argument.get_long() {
+                Some(long) if first != link && !argument.is_required_set() => {
+                    shared
+                        .entry(first.clone())
+                        .or_default()
+                        .push(format!("`--{long}`"));
+                }
+                Some(_) | None => rows.push(row(argument)),
+            }
+        }
+        let mut text = if rows.is_empty() {
+            String::new()
+        } else {
+            table(COLUMNS, rows)
+        };
+        for (first, names) in shared {
+            text += &format!("\nAs for {first}: {}.\n", names.join(", "));
+        }
+        text
+    }
 }
 
 /// Returns a command's documented subcommands, or else the command itself, with their full names.
