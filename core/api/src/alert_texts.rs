@@ -323,8 +323,7 @@ impl Kind {
             Kind::SourceDiffers => (
                 "source-differs",
                 Warning,
-                "The former source may have the only correct copy of those rows, and a backup of the new one \
-                 needs `--force`.",
+                "The former source may have the only correct copy of those rows.",
                 "Unless it replicates from kingbus, run `kingbus replicas attach HOST:PORT` for it. List the \
                  rows with `kingbus replicas compare HOST:PORT`, and repair the source before you rebuild \
                  anything. Take a new backup afterwards, since older ones can have the wrong rows.",

@@ -1,5 +1,5 @@
-//! Keeps a copy of Apache Airflow's database through its migrations from 2.0 to 2.10, under writes. The sink gets no
-//! command after `sinks add`, and its consumer knows only upserts and deletes.
+//! Keeps a copy of Apache Airflow's database through its migrations from 2.0 to 2.10, under writes. The sink
+//! gets no command after `sinks add`, and its consumer knows only upserts and deletes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

@@ -246,7 +246,7 @@ mod tests {
         let history = tracked(&[("t", "id INT, Work_Email TEXT, past_due INT")]);
         for (columns, is_misspelled) in [
             ("d.t.*emial", true),
-            ("*.*.work_emai1*", true),
+            ("*.*.work_emaik*", true),
             ("d.t.*emial**", false),
             ("d.t.*email", false),
             ("d.t.emial*", false),

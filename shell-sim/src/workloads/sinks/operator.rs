@@ -1,4 +1,4 @@
-//! Plays the sink's operator, who changes it at any moment and runs the command in its error when it is stuck.
+//! Plays the sink's operator, who changes it at any moment and runs the command in its error.
 
 use kingbus_api::sink_settings::SinkSettings;
 use kingbus_api::sink_tables::StaleReason;
