@@ -26,7 +26,7 @@ use crate::state::meta::LastTransaction;
 pub const CHECKPOINT_ROWS_MAX: u64 = 1_024;
 
 /// State after entry `index`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Applied {
     /// The last applied entry.
     pub index: Index,

@@ -15,8 +15,8 @@ pub(crate) mod v5;
 pub(crate) mod v6;
 
 use kingbus_base::version::{Unreadable, Version};
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::applied::Applied;
 use super::legacy;
@@ -36,6 +36,22 @@ pub(crate) trait State: Sized {
     type V2: DeserializeOwned + Into<Self>;
 
     fn applied_mut(&mut self) -> Option<&mut Applied>;
+}
+
+/// Recordings contain states. They use the stored layout, because some fields are only in its extensions.
+impl Serialize for Applied {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        (v2::Applied::from(self), v6::Extensions::of(self)).serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Applied {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Applied, D::Error> {
+        let (part, extensions) = <(v2::Applied, v6::Extensions)>::deserialize(deserializer)?;
+        let mut applied = part.into();
+        extensions.restore(&mut applied);
+        Ok(applied)
+    }
 }
 
 /// Encodes a state in the layout of version 6, whatever its cluster version is. `first` is the prefix byte
