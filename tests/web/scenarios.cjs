@@ -51,10 +51,11 @@ async function hostileNames(ui, { hostile, gtid, webhook }) {
   await page.getByRole('button', { name: 'Copied' }).waitFor();
   assert.match(await page.evaluate(() => String(document.getSelection())), /DELETE FROM/);
   await ui.look('history');
-  await page.getByLabel('Table', { exact: true }).fill('d.nosuch');
+  await page.getByLabel('Table', { exact: true }).fill('d.notes');
   await page.getByRole('button', { name: 'Search' }).click();
   await page.reload();
-  await ui.sees(ui.region('Changes of a row'), 'd.nosuch does not exist');
+  await ui.sees(ui.region('Changes of a row'), 'the key column id takes a number');
+  assert.equal(await page.getByLabel('Table', { exact: true }).inputValue(), 'd.notes');
 
   await ui.open('Sinks');
   await page.getByRole('button', { name: 'Add a sink' }).click();
