@@ -63,7 +63,7 @@ pub(crate) fn mysql(version: Version) -> Client {
             "`MASTER_AUTO_POSITION=1`, or `MASTER_LOG_FILE` and `MASTER_LOG_POS`; `MASTER_SSL=0`; \
              for semi-sync, `semisync_slave.so` and `rpl_semi_sync_slave_enabled=1`",
             "TLS in builds with yaSSL; failover between nodes, which \
-             [needs a proxy](../guides/replicas.md#mysql-57)",
+             [needs a proxy](sources.md#mysql-57-replicas)",
         )
     } else {
         checks.extend([
