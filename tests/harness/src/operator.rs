@@ -115,11 +115,14 @@ impl Operator {
             meanwhile();
             child.try_wait().expect("it is a child")
         });
-        let status = ended.unwrap_or_else(|| {
+        if ended.is_none() {
             child.kill().expect("it is running");
-            child.wait().expect("it has been killed")
-        });
+            child.wait().expect("it has been killed");
+        }
         let [output, errors] = files.map(|file| fs::read_to_string(file).expect("its output"));
+        let Some(status) = ended else {
+            wait::timed_out(&format!("`kingbus {line}` ends:\n{output}{errors}"));
+        };
         Outcome {
             code: status.code(),
             output,

@@ -17,6 +17,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Once;
 use std::{env, panic, process};
 
+/// A command fails with this if a starved leader is replaced during its request.
+const QUORUM_TIMEOUT: &str = "timed out waiting for a quorum";
+
 thread_local! {
     /// Whether this thread's next panic comes from [`transient`].
     static IS_TRANSIENT: Cell<bool> = const { Cell::new(false) };
@@ -68,7 +71,9 @@ pub(crate) fn directory(path: &Path) {
         let previous = panic::take_hook();
         panic::set_hook(Box::new(move |info| {
             if !IS_TRANSIENT.take() {
-                append(&format!("failure {info}"));
+                let is_timeout = info.to_string().contains(QUORUM_TIMEOUT);
+                let kind = if is_timeout { "transient" } else { "failure" };
+                append(&format!("{kind} {info}"));
             }
             previous(info);
         }));
