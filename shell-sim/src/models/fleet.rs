@@ -222,7 +222,7 @@ impl Host {
             privileges.extend(["RELOAD", "SUPER"]);
         }
         if !self.has(Quirk::MinimalGrants) && !self.suffers(Outage::Revoked) {
-            privileges.extend(["PROCESS", "EVENT"]);
+            privileges.extend(["PROCESS", "EVENT", "REFERENCES"]);
             privileges.extend((!needs_super).then_some("CONNECTION_ADMIN"));
         }
         let is_changed = self.suffers(Outage::ChangedPassword);

@@ -260,10 +260,7 @@ fn index(env: &mut Env<'_>, node: usize, ops: Vec<IndexOp>) -> Verdict {
             IndexOp::File(_) => env.probes.hit("binlog_file_begun"),
             IndexOp::Checkpoint(checkpoint) => {
                 env.probes.hit("checkpoint_made");
-                let is_old = checkpoint.applied.cluster_version < Version::LAST;
-                if is_old || env.settings.wire + env.settings.admin > 0 {
-                    checkpoints_read_back(checkpoint)?;
-                }
+                checkpoints_read_back(checkpoint)?;
             }
             IndexOp::Forget(before) => {
                 env.oracles.purges.rows_forgotten(node, *before)?;

@@ -45,6 +45,12 @@ impl Server {
         tables.is_some_and(|tables| tables.contains(table))
     }
 
+    /// Creates or drops an empty table of `d` without logging that.
+    pub fn set_table(&mut self, table: &str, exists: bool) {
+        // It may be in that state already.
+        let _ = self.define(exists, true, &format!("d.{table}"));
+    }
+
     pub fn databases(&self) -> Vec<String> {
         self.data.databases.keys().cloned().collect()
     }

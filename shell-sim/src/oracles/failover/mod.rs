@@ -11,6 +11,7 @@ macro_rules! require {
     };
 }
 
+pub(crate) mod blockers_hold;
 pub(crate) mod failover_converges;
 pub(crate) mod hooks_are_steps;
 pub(crate) mod mistakes_do_no_harm;

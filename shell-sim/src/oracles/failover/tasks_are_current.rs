@@ -9,6 +9,7 @@ use kingbus_log::state::intents::{Phase, Stage};
 use kingbus_mysql::Action;
 
 use super::Facts;
+use super::blockers_hold::Blockers;
 use crate::engine::{Env, PerNode};
 use crate::models::fleet::{Host, ServerId, UNRELATED_HOST};
 use crate::models::server::SessionId;
@@ -67,6 +68,7 @@ impl RunningTasks {
         &self,
         env: &Env<'_>,
         facts: &Facts,
+        blockers: &Blockers,
         node: usize,
         number: u64,
     ) -> Verdict {
@@ -78,7 +80,7 @@ impl RunningTasks {
                 is_intended(facts, task),
                 "no committed intent allows {task:?}"
             );
-            return Ok(());
+            return blockers.check_permit(task);
         }
         let elections = &env.oracles.elections;
         let mut terms = *term..=elections.last().unwrap_or_default().0;

@@ -9,6 +9,7 @@ use kingbus_failover::{Hook, HookEvent};
 use kingbus_log::state::catalog::Command;
 use kingbus_log::state::index::Content;
 use kingbus_log::state::intents::{Intents, Phase, Stage};
+use kingbus_log::state::safeguards::SafeguardChange;
 use kingbus_node::io::{Effect, Event, Input, SourceEffect, SourceInput};
 
 use super::applications::XA_RECOVERY_MS;
@@ -25,6 +26,7 @@ use crate::schedule::{Fault, Target};
 #[derive(Default)]
 pub(super) struct Checks {
     facts: Facts,
+    blockers: blockers_hold::Blockers,
     fences: one_server_is_writable::Fences,
     writes: no_write_is_lost::Writes,
     stalls: write_stalls_are_short::Stalls,
@@ -55,7 +57,11 @@ impl Workload for Checks {
         match mishap(env, &fault.what).map(|(_, mishap)| mishap) {
             Some(Mishap::LongWrite | Mishap::IdleTransaction | Mishap::IdleAdministrator) => Ok(()),
             Some(Mishap::Quirk(_) | Mishap::ErrantWrite | Mishap::Conflict) => Ok(()),
-            Some(Mishap::Rotate | Mishap::Switchover(_)) => Ok(()),
+            Some(Mishap::Rotate | Mishap::DropTable) => Ok(()),
+            Some(Mishap::Switchover(_)) => {
+                self.blockers.switchover_requested(env);
+                Ok(())
+            }
             Some(Mishap::SetAsSource | Mishap::Mistype) => Ok(()),
             Some(Mishap::Xa) => self.disturb(env, fault.for_ms + XA_RECOVERY_MS),
             Some(_) | None => self.disturb(env, fault.for_ms),
@@ -102,9 +108,9 @@ impl Workload for Checks {
                     self.observations[node].check_task(env, &self.facts, node, task)?;
                 }
             }
-            Effect::Source(SourceEffect::Permit { number, is_granted }) if *is_granted => {
-                self.tasks.permitted(env, &self.facts, node, *number)?
-            }
+            Effect::Source(SourceEffect::Permit { number, is_granted }) if *is_granted => self
+                .tasks
+                .permitted(env, &self.facts, &self.blockers, node, *number)?,
             // A cluster that replicates from a writable server has adopted it, whoever made it writable.
             Effect::Source(SourceEffect::Dump { .. })
                 if env.servers[source].mysql.is_writable() =>
@@ -189,12 +195,16 @@ impl Workload for Checks {
                 evidence.check(env, facts, intents)?;
                 let is_abandoned = facts.intents.operation.is_some() && intents.operation.is_none();
                 env.probes.hit_if(is_abandoned, "operation_abandoned");
+                if let (None, Some(operation)) = (&facts.intents.operation, &intents.operation) {
+                    self.blockers.check_choice(facts, operation)?;
+                }
             }
             Some(Command::SetSource {
                 definition: Some(new),
                 ..
             }) => {
                 let server = ServerId::at(&new.host);
+                self.blockers.check_new_source(server)?;
                 self.writes.source_changes(env, facts, server)?;
                 if facts.source != env.servers.primary {
                     env.probes.hit("promotion_superseded");
@@ -209,6 +219,17 @@ impl Workload for Checks {
                 facts.claimed_semi_sync[facts.source.0] = fence == Some(Fence::SemiSync);
                 facts.source = server;
                 facts.chosen_with = env.servers[server].mysql.executed().clone();
+            }
+            Some(Command::Safeguard { change, .. }) => {
+                let is_missing =
+                    matches!(change, SafeguardChange::MissingTables(_, all) if !all.is_empty());
+                env.probes.hit_if(is_missing, "missing_table_found");
+                env.probes.hit_if(
+                    *change == SafeguardChange::ConfirmSource,
+                    "source_confirmed",
+                );
+                self.blockers.committed(facts, change);
+                return Ok(());
             }
             _ => return Ok(()),
         }
@@ -260,6 +281,21 @@ impl Checks {
         Ok(())
     }
 
+    pub(crate) fn is_in_maintenance(&self, server: ServerId) -> bool {
+        self.blockers.is_in_maintenance(server)
+    }
+
+    pub(crate) fn table_dropped(&mut self, env: &Env<'_>, server: ServerId) -> Verdict {
+        self.blockers
+            .table_dropped(env, server, self.is_steady(env));
+        Ok(())
+    }
+
+    pub(crate) fn table_restored(&mut self, server: ServerId) -> Verdict {
+        self.blockers.table_restored(server);
+        Ok(())
+    }
+
     pub(crate) fn forced(&mut self, _: &mut Env<'_>) -> Verdict {
         self.facts.tenure.is_forced = true;
         Ok(())
@@ -289,6 +325,7 @@ impl Checks {
     pub(crate) fn tick(&mut self, env: &mut Env<'_>) -> Verdict {
         self.facts.tick(env);
         self.writes.tick(env, &self.facts);
+        self.blockers.tick(env, &self.facts)?;
         self.fences.tick(env, &self.facts)?;
         self.stalls.tick(env, &self.facts)
     }

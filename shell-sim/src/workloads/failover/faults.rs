@@ -4,7 +4,7 @@ use super::applications::{grant, write_in_transaction, write_slowly};
 use super::checks::{Checks, checks};
 use super::dba::{self, Intervention};
 use super::operator::{Operator, switch_over};
-use super::{SERVERS, mistakes};
+use super::{SERVERS, maintenance, mistakes};
 
 use crate::engine::{Env, Workload};
 use crate::models::fleet::{APPLICATION, Host, KINGBUS, Outage, Quirk, ROOT, ServerId};
@@ -55,6 +55,10 @@ pub(super) enum Mishap {
     Rotate,
     /// The operator loads a dump into it, without a maintenance mark.
     Reload,
+    /// The operator marks it for maintenance.
+    Maintenance,
+    /// A table that nothing writes to is missing.
+    DropTable,
     /// The operator runs `source set` for it, as a script from before a switchover would.
     SetAsSource,
     /// The operator means it, but adds the primary of another replica set with `--force`.
@@ -112,6 +116,8 @@ syntax! {
     "conflict" [] => Conflict,
     "rotate" [] => Rotate,
     "reload" [] => Reload,
+    "maintenance" [] => Maintenance,
+    "drop-table" [] => DropTable,
     "set-as-source" [] => SetAsSource,
     "mistype" [] => Mistype,
     "dba" [what] => Dba(what),
@@ -142,6 +148,9 @@ pub(super) struct Faults;
 
 impl Workload for Faults {
     fn admits(&self, env: &Env<'_>, what: &What) -> bool {
+        if let What::Recover { .. } = what {
+            return can_recover(env);
+        }
         mishap(env, what).is_none_or(|(server, mishap)| is_admissible(env, server, mishap))
     }
 
@@ -160,6 +169,16 @@ pub(super) fn mishap(env: &Env<'_>, what: &What) -> Option<(ServerId, Mishap)> {
         _ => what.downcast()?,
     };
     Some((which.resolve(env), mishap))
+}
+
+/// The oracles do not cover an operator who has to choose between two servers.
+fn can_recover(env: &Env<'_>) -> bool {
+    let intents = checks(env).intents();
+    let is_calm = intents.operation.is_none() && intents.promotion.is_none();
+    let is_configured = env
+        .workload::<Operator>()
+        .is_some_and(|one| one.is_done(env));
+    is_calm && is_configured && !checks(env).has_unnoticed_writer()
 }
 
 fn is_admissible(env: &Env<'_>, server: ServerId, mishap: Mishap) -> bool {
@@ -189,7 +208,10 @@ fn is_admissible(env: &Env<'_>, server: ServerId, mishap: Mishap) -> bool {
         Mishap::FillDisk | Mishap::ReadLock | Mishap::BackupLock => is_standalone,
         Mishap::Dba(what) => dba::is_admissible(env, server, what),
         Mishap::Reload => mistakes::can_reload(env, server),
-        Mishap::SetAsSource | Mishap::Mistype => {
+        Mishap::DropTable => {
+            server != checks(env).source() && host.mysql.has_table("d", maintenance::QUIET_TABLE)
+        }
+        Mishap::SetAsSource | Mishap::Mistype | Mishap::Maintenance => {
             operator.is_done(env) && !env.oracles.history.executed().is_empty()
         }
         Mishap::Rotate => host.mysql.waiting_commits() == 0,
@@ -238,6 +260,8 @@ fn strike(env: &mut Env<'_>, fault: &Fault, server: ServerId, mishap: Mishap) {
         }
         Mishap::Dba(what) => dba::intervene(env, fault, server, what),
         Mishap::Reload => mistakes::reload(env, fault, server),
+        Mishap::Maintenance => maintenance::start(env, fault, server),
+        Mishap::DropTable => maintenance::drop_table(env, fault, server),
         Mishap::SetAsSource => mistakes::set_as_source(env, server),
         Mishap::Mistype => mistakes::add_unrelated_server(env),
         Mishap::Rotate => host.administer("FLUSH LOCAL BINARY LOGS"),

@@ -95,10 +95,63 @@ pub(super) fn profile(schedule: &mut Schedule, rng: &mut Rng) {
     }
     add_people(schedule);
     add_lockouts(schedule);
+    add_maintenance(schedule);
+    stretch_a_fault(schedule);
     add_dba(schedule);
     // With a hook there is always a fence, so a failover must not need the consent to data loss.
     let has_hook = FENCE_HOOK.get(&schedule.settings);
     REQUIRES_FENCE.set(&mut schedule.settings, has_hook);
+}
+
+/// Adds work on a candidate, and a recovery.
+fn add_maintenance(schedule: &mut Schedule) {
+    let rng = &mut Rng::new(schedule.seed, "maintenance", 0);
+    let end_ms = schedule.settings.faults_ms;
+    let mut generator = Generator {
+        now_ms: rng.range(FIRST_FAULT_MS, end_ms),
+        schedule,
+        rng,
+        is_mixed: false,
+    };
+    if generator.rng.chance(100_000) {
+        generator.add(None, "mysql db N maintenance", &[2_500, 13_000]);
+    }
+    if generator.rng.chance(50_000) {
+        generator.add(None, "recover node M", &[0]);
+    }
+    if generator.rng.chance(150_000) {
+        generator.now_ms = FIRST_FAULT_MS;
+        let steps = "step_preparing, step_fencing, step_detached, step_connecting, change_started";
+        let step = choose(generator.rng, steps);
+        let list =
+            "mysql involved maintenance, mysql involved maintenance, mysql primary maintenance";
+        generator.add(Some(step), list, &[300, 7_000]);
+    }
+    if generator.rng.chance(80_000) {
+        generator.now_ms = generator.schedule.settings.faults_ms + NOTICE_MS;
+        let list = "mysql db 2 drop-table, mysql db 2 drop-table + mysql db 3 drop-table";
+        let for_ms = generator.add(None, list, &[8_000, 8_000, 55_000]);
+        generator.now_ms += for_ms.saturating_sub(14_000).max(500);
+        if generator.rng.chance(500_000) {
+            generator.now_ms += generator.add(None, NODE_FAULTS, &[300, 2_500]);
+        }
+        let list =
+            "mysql db 2 switchover attach 1, mysql primary switchover attach 1, mysql primary kill";
+        generator.add(None, list, &[9_000]);
+    }
+}
+
+/// Lets a fault outlast the timers of 30 s or those of a minute.
+fn stretch_a_fault(schedule: &mut Schedule) {
+    let rng = &mut Rng::new(schedule.seed, "long fault", 0);
+    let mut lasting = Vec::from_iter(schedule.faults.iter_mut().filter(|fault| fault.for_ms > 0));
+    if lasting.is_empty() || !rng.chance(80_000) {
+        return;
+    }
+    let fault = lasting.swap_remove(rng.below(lasting.len() as u64) as usize);
+    fault.for_ms = *rng.pick(&[35_000, 75_000]);
+    let settings = &mut schedule.settings;
+    settings.faults_ms = settings.faults_ms.max(fault.at_ms + fault.for_ms + 2_000);
 }
 
 /// Adds changes that kingbus is not told of. Roles change last, when the servers are steady.

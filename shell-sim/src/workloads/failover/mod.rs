@@ -9,6 +9,7 @@ mod generate;
 mod group;
 mod hooks;
 mod ingest;
+mod maintenance;
 mod mistakes;
 mod operator;
 mod receivers;
@@ -126,6 +127,10 @@ const PROBES: &[(&str, Rate)] = &[
     ("dba_changed_a_channel", Expected),
     ("dba_changed_a_role", Expected),
     ("dba_promoted", Expected),
+    ("maintenance_started", Expected),
+    ("table_dropped_on_a_candidate", Expected),
+    ("missing_table_found", Expected),
+    ("source_confirmed", Expected),
     ("summary_of_a_promotion", Rare),
     ("candidate_refused", Rare),
     ("excused_no_fence", Excuse(30_000)),
@@ -138,6 +143,14 @@ const PROBES: &[(&str, Rate)] = &[
     ("excused_missing_privileges", Excuse(10_000)),
     ("excused_full_disk", Excuse(5_000)),
     ("excused_skipped_hook", Excuse(15_000)),
+    ("excused_operator_granted_privileges", Excuse(20_000)),
+    ("excused_operator_forced_a_switchover", Excuse(20_000)),
+    ("excused_operator_skipped_a_hook", Excuse(15_000)),
+    ("excused_operator_restored_settings", Excuse(15_000)),
+    ("excused_operator_killed_a_former_source", Excuse(5_000)),
+    ("excused_operator_raised_max_connections", Excuse(10_000)),
+    ("excused_operator_restarted_a_hung_server", Excuse(5_000)),
+    ("excused_operator_confirmed_the_source", Excuse(5_000)),
 ];
 
 const fn setting(name: &'static str, default: u64, max: u64) -> Setting {

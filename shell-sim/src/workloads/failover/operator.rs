@@ -36,10 +36,10 @@ impl Workload for Operator {
             return Ok(());
         }
         self.configure(env, node);
-        status
-            .alerts
-            .iter()
-            .for_each(|alert| kill_as_advised(env, alert));
+        for alert in &status.alerts {
+            kill_as_advised(env, alert);
+            confirm_as_advised(env, alert);
+        }
         if checks(env).is_healed(env) && env.now_us.is_multiple_of(REACTION_S * 1_000_000) {
             for alert in status.alerts.iter().filter(|old| old.for_s >= REACTION_S) {
                 env.note(Note::Text(format!("alert {}: {}", alert.name, alert.text)));
@@ -148,37 +148,45 @@ fn follow_alert(env: &mut Env<'_>, alert: &AlertStatus, status: &Status) {
     let is_gone =
         !is_alive && (alert.text.contains("--force") || is(Kind::SourceLost) && is_manual);
     let failover = status.source.failover_state.as_ref();
-    if let Some((_, rest)) = alert.text.split_once(" On ")
+    let excuse = if let Some((_, rest)) = alert.text.split_once(" On ")
         && rest.contains("Access denied")
         && env.servers[ServerId::at(rest)].has(Quirk::Unprivileged)
     {
         let host = &mut env.servers[ServerId::at(rest)];
         host.quirks.retain(|quirk| *quirk != Quirk::Unprivileged);
         host.update_account();
+        "excused_operator_granted_privileges"
     } else if is_gone && let Some(next) = failover.and_then(|failover| failover.next.as_ref()) {
         env.after(0, Checks::forced);
         switch_over(env, Some(ServerId::at(next)), false, true);
+        "excused_operator_forced_a_switchover"
     } else if is(Kind::HookFailed) && BROKEN_AFTER_HOOK.get(env.settings) > 0 {
         env.after(0, Checks::hook_skipped);
         ask_leader(env, Request::SkipHook);
+        "excused_operator_skipped_a_hook"
     } else if is(Kind::NoWritable) && only_reports {
         env.servers[primary].administer("SET GLOBAL read_only = OFF");
+        "excused_operator_restored_settings"
     } else if is(Kind::SemiSyncLost) && only_reports {
         for (name, value) in semi_sync_variables(env.settings) {
             env.servers[primary].mysql.assign(name, &value);
         }
+        "excused_operator_restored_settings"
     } else if is(Kind::MultipleWritable) && alert.text.contains("server with SIGKILL") {
         power_cycle(env, named_server(alert));
+        "excused_operator_killed_a_former_source"
     } else if alert.text.contains("Too many connections") || alert.text.contains("max_connections")
     {
         for host in &mut env.servers.hosts {
             host.mysql.max_connections = usize::MAX;
         }
+        "excused_operator_raised_max_connections"
     } else if let Some(server) = hung_server(env, alert) {
         begin_outage(env, server, Outage::Killed);
         env.after(1_000_000, move |_: &mut Operator, env| {
             end_outage(env, server, Outage::Killed)
         });
+        "excused_operator_restarted_a_hung_server"
     } else if alert.text.contains("GRANT ") {
         for host in &mut env.servers.hosts {
             host.quirks.retain(|quirk| *quirk != Quirk::MinimalGrants);
@@ -187,10 +195,26 @@ fn follow_alert(env: &mut Env<'_>, alert: &AlertStatus, status: &Status) {
             }
             host.update_account();
         }
+        "excused_operator_granted_privileges"
     } else {
         return;
-    }
+    };
+    env.probes.hit(excuse);
     env.probes.hit("operator_intervened");
+}
+
+/// Confirms the source after a recovery. The manual has the operator stay until that is done.
+fn confirm_as_advised(env: &mut Env<'_>, alert: &AlertStatus) {
+    let advice = "`kingbus source set` with the server that applications last wrote to";
+    let is_due = alert.for_s >= REACTION_S && env.now_us.is_multiple_of(REACTION_S * 1_000_000);
+    if !is_due || !alert.text.contains(advice) {
+        return;
+    }
+    env.probes.hit("excused_operator_confirmed_the_source");
+    let Some(node) = leader(env) else { return };
+    let definition = Some(definition(env.servers.primary));
+    let request = |token| AdminInput::SetSource { token, definition };
+    env.request(node, 1, request, |_: &mut Operator, _, _| Ok(()));
 }
 
 /// Returns a server that an alert names, and to which the operator cannot log in either.

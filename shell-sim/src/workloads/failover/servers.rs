@@ -5,6 +5,7 @@ use kingbus_binlog::gtid::{Gtid, Tsid, Uuid};
 use super::applications::Applications;
 use super::checks::Checks;
 use super::faults::{Mishap, mishap};
+use super::maintenance::QUIET_TABLE;
 use super::receivers::Receivers;
 use super::{GROUP, MAX_CONNECTIONS, SERVERS, group};
 use crate::engine::Env;
@@ -111,6 +112,7 @@ fn new_host(env: &Env<'_>, server: ServerId) -> Host {
     host.mysql.create_account(APPLICATION, "", &[]);
     host.mysql.create_account(KINGBUS, "", &[]);
     host.update_account();
+    host.mysql.set_table(QUIET_TABLE, true);
     if host.has(Quirk::PersistsReadOnly) {
         host.administer("SET PERSIST super_read_only = ON");
     }
