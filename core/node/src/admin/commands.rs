@@ -39,6 +39,21 @@ impl RequestHandler<'_> {
         }
     }
 
+    /// Answers a request to start a maintenance. An entry before its own may have promoted the server.
+    pub(crate) fn maintenance_started(&mut self, by: u64, number: u64, server: &Server) {
+        let safeguards = &self.node.applied.catalog.safeguards;
+        if safeguards.maintenance.contains(server) {
+            return self.complete(by, number);
+        }
+        if let Some(token) = self.requests.take(self.node, by, number) {
+            let text = format!(
+                "{server} is not in maintenance, because it has just become the source or has been \
+                 removed. See `kingbus candidates`."
+            );
+            self.refuse(token, ErrorCode::Rejected, &text);
+        }
+    }
+
     /// Before the upgrade is finalized, only the shell has the keys.
     pub(crate) fn accept_ca(&mut self, token: u64, server: Server, key: CaKey) {
         if !self.node.applied.catalog.login_servers().contains(&server) {

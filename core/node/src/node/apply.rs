@@ -8,6 +8,7 @@ use kingbus_log::state::base::Base;
 use kingbus_log::state::catalog::Command;
 use kingbus_log::state::cdc::CdcChange;
 use kingbus_log::state::meta::Change;
+use kingbus_log::state::safeguards::SafeguardChange;
 
 use super::Node;
 use crate::consensus::Confirmation;
@@ -109,6 +110,13 @@ impl Node {
             self.out.push_back(Effect::Event(Event::ServerConfigured));
         }
         match command {
+            Command::Safeguard {
+                by,
+                number,
+                change: SafeguardChange::Maintenance(server, true),
+            } => self
+                .request_handler()
+                .maintenance_started(*by, *number, server),
             Command::SetSource { by, number, .. }
             | Command::Follow { by, number, .. }
             | Command::SetRetention { by, number, .. }

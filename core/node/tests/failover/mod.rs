@@ -1,5 +1,6 @@
 //! Tests the failover reconciler in a cluster whose MySQL servers are scripted observations.
 
+mod maintenance;
 mod monitoring;
 mod readiness;
 mod reports;
