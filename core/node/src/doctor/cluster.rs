@@ -6,7 +6,8 @@ use kingbus_api::alert::{Kind, Severity};
 use kingbus_api::states::MemberRole;
 use kingbus_api::status::Status;
 
-use super::{NodeSettings, Report, StreamKind};
+use super::{Evidence, NodeSettings, Report, StreamKind};
+use crate::members::stop_check::report_since;
 
 /// Reports carry whole seconds and are up to a second old, so a smaller skew cannot be measured.
 const CLOCK_SKEW_S_MAX: u64 = 5;
@@ -14,12 +15,8 @@ const CLOCK_SKEW_S_MAX: u64 = 5;
 const DAY_S: u64 = 86_400;
 const FULL_IN_DAYS_MIN: u64 = 7;
 
-pub(super) fn check_cluster(
-    report: &mut Report,
-    status: &Status,
-    settings: &NodeSettings,
-    stream: StreamKind,
-) {
+pub(super) fn check_cluster(report: &mut Report, evidence: &Evidence<'_>) {
+    let (status, settings, stream) = (evidence.status, &evidence.settings, evidence.stream);
     for alert in &status.alerts {
         let text = format!("{}: {}", alert.name, alert.text);
         match alert.severity {
@@ -32,8 +29,9 @@ pub(super) fn check_cluster(
         }
     }
     report.otherwise_ok("alerts", "No warning or critical alert is active.");
-    voters(report, status, stream);
-    nodes(report, status);
+    let is_up = |id| report_since(status, id, evidence.elapsed_ms).is_some();
+    voters(report, status, stream, is_up);
+    nodes(report, status, is_up);
 
     if stream != StreamKind::UnusedDefault {
         retention(report, status, stream);
@@ -88,7 +86,7 @@ fn retention(report: &mut Report, status: &Status, stream: StreamKind) {
     }
 }
 
-fn voters(report: &mut Report, status: &Status, stream: StreamKind) {
+fn voters(report: &mut Report, status: &Status, stream: StreamKind, is_up: impl Fn(u64) -> bool) {
     let members = status.members.iter();
     let voters: Vec<_> = members
         .filter(|one| one.role == MemberRole::Voter)
@@ -114,16 +112,18 @@ fn voters(report: &mut Report, status: &Status, stream: StreamKind) {
         report.warn("voters", text, fix);
     }
     let quorum = count / 2 + 1;
-    let up = voters
-        .iter()
-        .filter(|one| !status.is_unreachable(one.node))
-        .count();
-    if up < count || status.leader.is_none() {
+    let up = voters.iter().filter(|one| is_up(one.node)).count();
+    let has_leader = status.leader.is_some_and(&is_up);
+    if up < count || !has_leader {
         let text =
             format!("{up} of {count} voters are known to be up, and {quorum} form a quorum.");
-        match up < quorum || status.leader.is_none() {
-            true => report.fail("voters", text, "Start the others, or repair the network."),
-            false => report.warn("voters", text, "Start the others, or replace them."),
+        match (up < quorum, has_leader) {
+            (true, _) => report.fail("voters", text, "Start the others, or repair the network."),
+            (false, false) => {
+                let fix = "Run `kingbus doctor` again after the election.";
+                report.fail("voters", format!("No leader responds. {text}"), fix)
+            }
+            (false, true) => report.warn("voters", text, "Start the others, or replace them."),
         }
     }
     report.otherwise_ok(
@@ -141,11 +141,8 @@ fn voters(report: &mut Report, status: &Status, stream: StreamKind) {
     report.otherwise_ok("placement", "Each voter has its own host.");
 }
 
-fn nodes(report: &mut Report, status: &Status) {
-    let nodes = status
-        .nodes
-        .iter()
-        .filter(|node| !status.is_unreachable(node.node));
+fn nodes(report: &mut Report, status: &Status, is_up: impl Fn(u64) -> bool) {
+    let nodes = status.nodes.iter().filter(|node| is_up(node.node));
     let nodes: Vec<_> = nodes
         .filter_map(|node| Some((node, node.report.as_ref()?)))
         .collect();

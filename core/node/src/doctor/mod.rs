@@ -15,11 +15,14 @@ use kingbus_mysql::Observation;
 use kingbus_source::Failure;
 
 use self::service::Service;
+use crate::members::stop_check::{CONFIRMATION_MS_MAX, report_since};
 
 /// Everything that the checks look at.
 #[derive(Debug)]
 pub struct Evidence<'a> {
     pub status: &'a Status,
+    /// The time from the start of the checks to the request for `status`. Older reports prove nothing.
+    pub elapsed_ms: u64,
     /// The source's status as the leader reports it.
     pub replication: &'a SourceStatus,
     pub settings: NodeSettings,
@@ -79,16 +82,18 @@ pub struct SourceEvidence {
     pub observed: Result<Observation, Failure>,
 }
 
+/// Whether the checks should wait for a later status, because a member may be about to report.
+pub fn awaits_reports(status: &Status, elapsed_ms: u64) -> bool {
+    let is_awaited =
+        |id| !status.is_unreachable(id) && report_since(status, id, elapsed_ms).is_none();
+    elapsed_ms < CONFIRMATION_MS_MAX && status.members.iter().any(|one| is_awaited(one.node))
+}
+
 /// Runs all checks.
 pub fn diagnose(evidence: &Evidence<'_>) -> Vec<Diagnosis> {
     let mut report = Report::default();
     report.subject("cluster");
-    cluster::check_cluster(
-        &mut report,
-        evidence.status,
-        &evidence.settings,
-        evidence.stream,
-    );
+    cluster::check_cluster(&mut report, evidence);
     if let Some(text) = &evidence.password_warning {
         report.warn("query-server", text, "");
     }

@@ -118,6 +118,7 @@ impl Setup {
         let (host, port) = ("db2".to_owned(), 3306);
         let mut all = diagnose(&Evidence {
             status: &self.status,
+            elapsed_ms: 1_000,
             replication: &self.status.source,
             settings: self.settings,
             source: Some(SourceEvidence {
@@ -155,6 +156,32 @@ fn blocker() -> Check {
 #[test]
 fn production_setup_passes() {
     assert_eq!(Setup::production().problems(), []);
+}
+
+#[test]
+fn voter_is_up_only_if_it_has_reported_since_the_checks_began() {
+    let cases = [
+        (&[3][..], 1, Verdict::Warning),
+        (&[3], 3, Verdict::Failed),
+        (&[2, 3], 1, Verdict::Failed),
+    ];
+    for (stopped, leader, expected) in cases {
+        let mut setup = Setup::production();
+        assert!(!awaits_reports(&setup.status, 1_000));
+        setup.status.leader = Some(leader);
+        for node in &mut setup.status.nodes {
+            node.silent_ms = if stopped.contains(&node.node) {
+                1_100
+            } else {
+                0
+            };
+        }
+        assert!(awaits_reports(&setup.status, 1_000));
+        let problems = setup.problems();
+        let checks = Vec::from_iter(problems.iter().map(|one| &*one.check));
+        assert_eq!(checks, ["voters", "versions", "clocks", "disk-space"]);
+        assert_eq!(problems[0].verdict, expected, "{stopped:?}");
+    }
 }
 
 #[test]

@@ -3,6 +3,7 @@
 //! The evidence is that node's own status, so the check also works against an older binary. A voter
 //! counts only if it has reported since the check began, and has applied all that was committed then.
 
+use kingbus_api::report::Report;
 use kingbus_api::states::{DiskState, MemberRole, NodeRole};
 use kingbus_api::status::{MemberStatus, Status};
 use kingbus_api::streams::StreamOverview;
@@ -99,10 +100,7 @@ impl StopCheck {
 
     /// Returns why another voter cannot be relied on.
     fn problem(self, status: &Status, id: u64, elapsed_ms: u64) -> Option<&'static str> {
-        let node = status.nodes.iter().find(|node| node.node == id);
-        let age_ms_max = elapsed_ms.min(CONTACT_LOST_MS + REPORT_DELAY_MS);
-        let fresh = node.filter(|node| node.silent_ms.saturating_add(REPORT_DELAY_MS) < age_ms_max);
-        let Some(report) = fresh.and_then(|node| node.report.as_ref()) else {
+        let Some(report) = report_since(status, id, elapsed_ms) else {
             return Some("is unreachable or not running this stream");
         };
         if report.disk == DiskState::Corrupt {
@@ -119,6 +117,14 @@ impl StopCheck {
             None
         }
     }
+}
+
+/// Returns a node's report, if it is current and was sent in the `elapsed_ms` before the status.
+pub(crate) fn report_since(status: &Status, id: u64, elapsed_ms: u64) -> Option<&Report> {
+    let node = status.nodes.iter().find(|node| node.node == id)?;
+    let age_ms_max = elapsed_ms.min(CONTACT_LOST_MS + REPORT_DELAY_MS);
+    let is_fresh = id == status.node || node.silent_ms.saturating_add(REPORT_DELAY_MS) < age_ms_max;
+    node.report.as_ref().filter(|_| is_fresh)
 }
 
 /// Judges a stream that is not running on `node`, but may be waiting for its copy there to open.

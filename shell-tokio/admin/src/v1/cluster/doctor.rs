@@ -16,17 +16,21 @@ use kingbus_ingest::{Identity, check, inspect, reseal};
 use kingbus_log::state::catalog::{Catalog, SourceDefinition};
 use kingbus_mysql::Observation;
 use kingbus_mysql_port::query::QuerySession;
-use kingbus_node::doctor::{Evidence, NodeSettings, SourceEvidence, StreamKind, diagnose};
+use kingbus_node::doctor::{
+    Evidence, NodeSettings, SourceEvidence, StreamKind, awaits_reports, diagnose,
+};
 use kingbus_platform::config::Config;
 use kingbus_platform::os;
 use kingbus_platform::tls::Validity;
 use kingbus_sql_client::logins::Logins;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::Port;
 use crate::server::connections::ConnectionSlot;
 use crate::server::dispatch::Named;
 use crate::v1::cdc::sink_details;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(crate) async fn doctor(
     port: Port,
@@ -34,6 +38,7 @@ pub(crate) async fn doctor(
     named: Option<Extension<Named>>,
 ) -> Result<Json<Vec<Diagnosis>>, Response> {
     stay.remove_deadline();
+    let started = Instant::now();
     let (catalog, config) = (port.catalog().await?, port.config.borrow().clone());
     let identity = identity(&port);
     let source = async {
@@ -63,7 +68,14 @@ pub(crate) async fn doctor(
     };
     let candidates = join_all(candidates.collect::<Vec<_>>());
     let (source, candidates, password_warning) = tokio::join!(source, candidates, password_warning);
-    let mut status = port.status_with_host_alerts(&named).await?;
+    let (mut status, elapsed_ms) = loop {
+        let elapsed_ms = started.elapsed().as_millis() as u64;
+        let status = port.status_with_host_alerts(&named).await?;
+        if !awaits_reports(&status, elapsed_ms) {
+            break (status, elapsed_ms);
+        }
+        sleep(POLL_INTERVAL).await;
+    };
     if port.is_about_all(&named) {
         status.alerts = port.all_alerts();
     }
@@ -90,6 +102,7 @@ pub(crate) async fn doctor(
     let archive_error = check_archive(&port, &mut status).await.err();
     Ok(Json(diagnose(&Evidence {
         status: &status,
+        elapsed_ms,
         replication: leaders_source(&status),
         settings: NodeSettings {
             archive_error: archive_error.map(|error| error.to_string()),
