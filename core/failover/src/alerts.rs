@@ -92,6 +92,10 @@ impl Reconciler {
         }
         for (server, watch) in topology.others() {
             if view.is_in_maintenance(server) && !topology.awaits_fence(server) {
+                let text = takes_writes(topology, server, watch)
+                    .then(|| also_writable(topology, &source, server, watch))
+                    .flatten();
+                all.extend(text.map(|text| (Kind::MultipleWritable, server.to_string(), text)));
                 continue;
             }
             let texts = [
@@ -334,6 +338,14 @@ fn also_writable(
             why?
         )),
     }
+}
+
+/// Whether a former source has committed transactions of its own since it became writable, as it does if
+/// clients still use it. A reload also needs a writable server, but creates no GTIDs.
+fn takes_writes(topology: Topology<'_>, server: &Server, watch: &Watch) -> bool {
+    topology.view.intents.demoted(server).is_some()
+        && (watch.writable_since).is_some_and(|since| watch.progressed_at > since)
+        && (watch.current()).is_some_and(|seen| !topology.errant(server, seen).is_empty())
 }
 
 /// This is only a warning, because an unreachable former source is usually dead.

@@ -70,6 +70,12 @@ impl<'a> Topology<'a> {
         recorded.cloned().or_else(missing)
     }
 
+    /// Returns such a server. Its rows are not those of the stored binlog, so no other can replace it.
+    pub(crate) fn promoted_early(&self) -> Option<&'a Server> {
+        let mut servers = self.servers.keys();
+        servers.find(|server| self.promoted_without(server).is_some())
+    }
+
     /// Describes such a server. The text follows its address.
     pub(crate) fn early_promotion(&self, server: &Server) -> Option<String> {
         let missed = self.promoted_without(server)?;

@@ -34,6 +34,13 @@ impl Checker<'_> {
                 .checks
                 .block(CheckCode::LostGtids, format!("It {text}"));
         }
+        if let Some(other) = topology.promoted_early() {
+            let text = format!(
+                "Does not have the same rows as {other}, which was promoted too early. Resolve the alert \
+                 `promoted-too-early` first."
+            );
+            self.checks.block(CheckCode::DataLoss, text);
+        }
         if let Some(text) = topology.abandoned_rows(seen) {
             self.checks
                 .forbid(CheckCode::ErrantGtids, format!("It {text}"));

@@ -115,6 +115,49 @@ fn unrelated_writer_at_the_address_of_a_former_source_is_critical() {
 }
 
 #[test]
+fn former_source_in_maintenance_is_reported_only_if_it_takes_writes() {
+    for own in [None, Some(gtids(2, 1))] {
+        let mut set = Fixture::new();
+        set.demote(2, Fence::ReadOnly);
+        set.start_maintenance(2);
+        set.see(2, |seen| {
+            promote(seen);
+            seen.executed = gtids(1, 9);
+        });
+        let is_reported = |set: &Fixture| {
+            let alerts = set.reconciler.alerts(&set.node.view());
+            (alerts.iter()).any(|(kind, ..)| *kind == Kind::MultipleWritable)
+        };
+        assert!(!is_reported(&set));
+        set.see(2, |seen| {
+            promote(seen);
+            seen.executed.union(&own.clone().unwrap_or_default());
+        });
+        set.see(1, promote);
+        assert_eq!(is_reported(&set), own.is_some());
+    }
+}
+
+#[test]
+fn no_candidate_is_ready_while_a_server_was_promoted_too_early() {
+    for early in [1, 2] {
+        let mut set = Fixture::new();
+        let blockers = |set: &Fixture| {
+            let checks = set.ask(|topology| crate::checks::candidate(topology, &db(3)));
+            Vec::from_iter(checks.blockers.iter().map(|one| one.code))
+        };
+        assert_eq!(blockers(&set), []);
+        let safeguards = &mut set.node.applied.catalog.safeguards;
+        safeguards.promoted_without.insert(db(early), gtids(1, 1));
+        set.see(early, |seen| {
+            promote(seen);
+            seen.executed.union(&gtids(early, 1));
+        });
+        assert_eq!(blockers(&set), [CheckCode::DataLoss]);
+    }
+}
+
+#[test]
 fn role_that_is_not_persisted_again_is_reported() {
     for promotes in [false, true] {
         let mut set = Fixture::new();
