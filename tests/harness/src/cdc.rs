@@ -94,7 +94,9 @@ impl Node {
     #[track_caller]
     pub fn succeeds(&self, arguments: &[&str]) -> String {
         let (text, done) = self.command(arguments, None);
-        assert!(done, "{arguments:?}: {text}");
+        if !done {
+            crate::report::command_failed(&format!("{arguments:?}: {text}"));
+        }
         text
     }
 

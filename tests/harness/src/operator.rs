@@ -148,13 +148,12 @@ impl Outcome {
     #[track_caller]
     pub fn expect(self, code: i32, part: &str) -> Outcome {
         let Outcome { output, errors, .. } = &self;
-        let is_expected =
-            self.code == Some(code) && (output.contains(part) || errors.contains(part));
-        assert!(
-            is_expected,
-            "expected {code} and `{part}`, but got {:?}:\n{output}{errors}",
-            self.code
-        );
+        if self.code != Some(code) || !(output.contains(part) || errors.contains(part)) {
+            crate::report::command_failed(&format!(
+                "expected {code} and `{part}`, but got {:?}:\n{output}{errors}",
+                self.code
+            ));
+        }
         self
     }
 

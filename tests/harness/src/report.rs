@@ -17,9 +17,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Once;
 use std::{env, panic, process};
 
-/// A command fails with this if a starved leader is replaced during its request.
-const QUORUM_TIMEOUT: &str = "timed out waiting for a quorum";
-
 thread_local! {
     /// Whether this thread's next panic comes from [`transient`].
     static IS_TRANSIENT: Cell<bool> = const { Cell::new(false) };
@@ -31,6 +28,16 @@ pub fn transient(reason: &str) -> ! {
     append(&format!("transient {reason}"));
     IS_TRANSIENT.set(true);
     panic!("{reason}");
+}
+
+/// Fails the test for a command's unexpected result. A busy machine can starve the leader until it is
+/// replaced, and the request then times out.
+#[track_caller]
+pub(crate) fn command_failed(text: &str) -> ! {
+    if text.contains("timed out waiting for a quorum") {
+        transient(text);
+    }
+    panic!("{text}");
 }
 
 /// Rules out a retry. Use it for a violation that is found while the test is already panicking.
@@ -71,9 +78,7 @@ pub(crate) fn directory(path: &Path) {
         let previous = panic::take_hook();
         panic::set_hook(Box::new(move |info| {
             if !IS_TRANSIENT.take() {
-                let is_timeout = info.to_string().contains(QUORUM_TIMEOUT);
-                let kind = if is_timeout { "transient" } else { "failure" };
-                append(&format!("{kind} {info}"));
+                append(&format!("failure {info}"));
             }
             previous(info);
         }));

@@ -162,7 +162,9 @@ impl ReplicaSet {
             let (text, succeeded) = self.follower().command(arguments, Some(REPL));
             (succeeded || !text.contains("no response within")).then_some((text, succeeded))
         });
-        assert!(succeeded, "kingbus {arguments:?}: {text}");
+        if !succeeded {
+            crate::report::command_failed(&format!("kingbus {arguments:?}: {text}"));
+        }
         text
     }
 
