@@ -94,7 +94,7 @@ pub struct CandidateStatus {
     pub priority: u32,
     /// Whether it is the current source.
     pub is_source: bool,
-    /// Whether it was read-only when last observed.
+    /// Whether it is read-only, or null if it is unreachable.
     pub read_only: Option<bool>,
     /// Whether it has no blockers and has caught up with the cluster.
     pub ready: bool,

@@ -92,10 +92,13 @@ impl Reconciler {
         }
         for (server, watch) in topology.others() {
             if view.is_in_maintenance(server) && !topology.awaits_fence(server) {
-                let text = takes_writes(topology, server, watch)
-                    .then(|| also_writable(topology, &source, server, watch))
-                    .flatten();
-                all.extend(text.map(|text| (Kind::MultipleWritable, server.to_string(), text)));
+                if takes_writes(topology, server, watch) {
+                    let text = format!(
+                        "The former source {server} takes writes. It is in maintenance, so kingbus does \
+                         not make it read-only."
+                    );
+                    all.push((Kind::MultipleWritable, server.to_string(), text));
+                }
                 continue;
             }
             let texts = [

@@ -229,13 +229,16 @@ fn candidate_status(chooser: Chooser<'_>, candidate: &Candidate) -> CandidateSta
         (None, _) => "ready".to_owned(),
     };
     let last_seen = watch.and_then(|watch| watch.seen.as_ref());
+    let is_unreachable = watch.is_some_and(|watch| watch.is_silent());
     CandidateStatus {
         host: server.host.clone(),
         port: server.port,
         user: candidate.definition.user.clone(),
         priority: candidate.priority,
         is_source,
-        read_only: last_seen.map(|seen| !seen.is_writable()),
+        read_only: last_seen
+            .filter(|_| !is_unreachable)
+            .map(|seen| !seen.is_writable()),
         ready: keeps_up && blockers.is_empty(),
         text,
         version: last_seen.map(|seen| seen.version.clone()),

@@ -36,8 +36,8 @@ impl Checker<'_> {
         }
         if let Some(other) = topology.promoted_early() {
             let text = format!(
-                "Does not have the same rows as {other}, which was promoted too early. Resolve the alert \
-                 `promoted-too-early` first."
+                "Its rows may differ from those of {other}, which was promoted too early. Resolve the \
+                 alert `promoted-too-early` first."
             );
             self.checks.block(CheckCode::DataLoss, text);
         }

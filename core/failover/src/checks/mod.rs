@@ -114,7 +114,14 @@ pub(crate) fn candidate(topology: Topology<'_>, server: &Server) -> Checks {
         return checks;
     }
     if let Some(tables) = topology.view.differing_tables(server) {
-        let text = if tables == UNCOMPARED {
+        let has_applied = |seen: &Observation| topology.abandoned_rows(seen).is_some();
+        let text = if tables == UNCOMPARED
+            && topology
+                .current(server)
+                .is_some_and(|seen| has_applied(seen))
+        {
+            format!("Has {tables}. Run `kingbus replicas rebuild {server}`.")
+        } else if tables == UNCOMPARED {
             format!("May have {tables}. Run `kingbus replicas compare {server}`, or rebuild it.")
         } else {
             format!(
@@ -349,7 +356,10 @@ impl Checker<'_> {
         if self.topology.awaits_fence(self.server) {
             let text = "Is a former source that has not been made read-only yet.";
             checks.block(CheckCode::NotFenced, text.to_owned());
-        } else if seen.is_writable() && !self.topology.was_promoted(self.server, seen) {
+        } else if seen.is_writable()
+            && !self.topology.was_promoted(self.server, seen)
+            && self.topology.promoted_without(self.server).is_none()
+        {
             checks.warn(
                 CheckCode::Writable,
                 format!("Is writable. Set {} = ON.", seen.dialect().fence_variable()),

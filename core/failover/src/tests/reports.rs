@@ -158,6 +158,36 @@ fn no_candidate_is_ready_while_a_server_was_promoted_too_early() {
 }
 
 #[test]
+fn server_that_was_promoted_too_early_is_not_to_be_made_read_only() {
+    let mut set = Fixture::new();
+    let is_advised = |set: &Fixture| {
+        let checks = set.ask(|topology| crate::checks::candidate(topology, &db(2)));
+        (checks.warnings.iter()).any(|one| one.code == CheckCode::Writable)
+    };
+    set.see(2, |seen| {
+        promote(seen);
+        seen.executed = gtids(1, 9);
+        seen.executed.union(&gtids(2, 1));
+    });
+    assert!(is_advised(&set));
+    let safeguards = &mut set.node.applied.catalog.safeguards;
+    safeguards
+        .promoted_without
+        .insert(db(2), gtids(1, 10).minus(&gtids(1, 9)));
+    assert!(!is_advised(&set));
+}
+
+#[test]
+fn unreachable_server_is_not_shown_as_writable() {
+    let mut set = Fixture::new();
+    set.see(2, promote);
+    let shown = |set: &Fixture| set.reconciler.status(&set.node.view()).candidates[0].read_only;
+    assert_eq!(shown(&set), Some(false));
+    set.visit(2, VisitResult::interrupted(false, ""));
+    assert_eq!(shown(&set), None);
+}
+
+#[test]
 fn role_that_is_not_persisted_again_is_reported() {
     for promotes in [false, true] {
         let mut set = Fixture::new();

@@ -133,7 +133,7 @@ fn describe(client: &Client, status: &Status, server: &Server, lost: &GtidSet) -
             "  {name}: {inserts} inserted, {updates} updated, {deletes} deleted"
         )?;
     }
-    text += "They are saved to a file and abandoned, and that server becomes the source.\n";
+    text += "The plan is to save them to a file, abandon them, and make that server the source.\n";
     let replicas = all_replicas(status)
         .into_iter()
         .map(|replica| replica.report);
