@@ -184,7 +184,7 @@ fn corruption_that_a_reader_has_found_outlasts_a_restart_until_it_is_repaired() 
                 .iter()
                 .any(|(name, _)| name == "archive-corrupt");
             let is_first = super::status(node)["recoverable"]["first_file"] == first;
-            (is_raised == has_alert && is_first).then_some(())
+            (is_raised == has_alert && is_first && node.serves()).then_some(())
         })
     };
     flip();
