@@ -86,12 +86,28 @@ impl EmptyTransactionReader {
             kind::GTID | kind::GTID_TAGGED => {
                 let begun = GtidEvent::parse(event, self.checksum).ok()?;
                 self.has_begun = begun.gtid == Some(self.gtid);
-                // It may also have been committed on a third server, and replicated from there.
-                let is_replica_of_original = head.server_id != self.server_id
-                    && [0, begun.original_commit_timestamp].contains(&self.committed_us);
-                (self.has_begun && is_replica_of_original).then_some(false)
+                // The original can be on its own server, and a substitute can come from a third one.
+                let is_original = match self.committed_us {
+                    0 => head.server_id != self.server_id,
+                    committed_us => begun.original_commit_timestamp == committed_us,
+                };
+                (self.has_begun && is_original).then_some(false)
             }
             _ => None,
         })
+    }
+}
+
+#[test]
+fn empty_original_is_no_substitute_even_on_its_own_server() {
+    let mut binlog = kingbus_fixtures::binlog::Binlog::new(true);
+    binlog.committed_us = |_| Some(7);
+    let gtid = binlog.begin();
+    binlog.query("COMMIT");
+    for (stored_us, is_substitute) in [(7, false), (6, true)] {
+        let (mut reader, _) = EmptyTransactionReader::new(gtid, stored_us, &binlog.executed);
+        let mut events = binlog.stream.iter();
+        let answer = events.find_map(|event| reader.event(event).expect("a valid event"));
+        assert_eq!(answer, Some(is_substitute));
     }
 }

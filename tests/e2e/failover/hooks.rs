@@ -236,6 +236,8 @@ fn slow_faulty_promote_hook_raises_only_true_alerts() {
             "--promote",
             "--allow-data-loss",
         ]);
+        // The last stored transaction was this server's own, and empty.
+        assert!(!has_alert("promoted-too-early"));
         set.servers[1].process().freeze();
         let text = set.wait_alert("no-writable-server", "its promotion is not complete");
         wait::throughout("the alert stays", seconds(12), || {
