@@ -62,7 +62,10 @@ pub(crate) enum Objection {
     Standby,
     #[error("cannot be used: {0}.")]
     Unprotected(String),
-    #[error("{0} Consumers and replicas of kingbus can have rows that it does not.")]
+    #[error(
+        "{0} Consumers and replicas of kingbus can have rows that it does not. To abandon those rows, run \
+         `kingbus source accept-loss`."
+    )]
     PromotedEarly(String),
     #[error("{0}")]
     HasAbandoned(String),

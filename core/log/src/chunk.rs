@@ -26,7 +26,7 @@ use kingbus_base::buffers::{Buffer, CHUNK_BYTES_MAX};
 use kingbus_base::reader::Reader;
 use kingbus_base::types::Epoch;
 use kingbus_base::version::Unreadable;
-use kingbus_binlog::event::Header;
+use kingbus_binlog::event::{Checksum, Header, Query};
 use kingbus_binlog::gtid::{GNO_MAX, Gtid, Tag, Tsid, Uuid};
 use serde::{Deserialize, Serialize};
 
@@ -427,6 +427,16 @@ impl Transaction {
                 .map_or(0, |head| u64::from(head.timestamp) * 1_000_000),
             us => us,
         }
+    }
+
+    /// Whether a whole MySQL transaction has only `BEGIN` and `COMMIT` after its GTID.
+    pub fn is_empty(&self, events: &[u8], checksum: Checksum) -> bool {
+        let mut rest = &events[self.offset as usize..][..self.len as usize];
+        [&b"BEGIN"[..], b"COMMIT"].into_iter().all(|statement| {
+            let next = Header::parse(rest).and_then(|head| rest.get(head.len as usize..));
+            rest = next.unwrap_or_default();
+            Query::parse(rest, checksum).is_ok_and(|query| query.statement == statement)
+        })
     }
 }
 

@@ -3,8 +3,6 @@
 //! The server needs their GTIDs, so that its replicas can connect, and so that a former source that is
 //! rebuilt from it never uses them again.
 
-use std::collections::BTreeMap;
-
 use kingbus_binlog::gtid::{Gtid, GtidSet};
 use kingbus_log::state::failover_state::Server;
 use kingbus_mysql::{Observation, Privilege, SessionError, on};
@@ -89,13 +87,10 @@ impl Loss {
         if !self.doubtful.is_empty() {
             empty = read(self.doubtful.clone())?;
         }
-        let last_ranges = self
-            .earlier
-            .ranges()
-            .map(|(tsid, first, last)| (tsid, (first, last)));
-        for (tsid, (first, mut last)) in BTreeMap::from_iter(last_ranges) {
+        let mut finished = None;
+        for (tsid, first, mut last) in Vec::from_iter(self.earlier.ranges()).into_iter().rev() {
             let mut count = 1;
-            while first <= last && empty.count() <= TRANSACTIONS_MAX {
+            while finished != Some(tsid) && first <= last && empty.count() <= TRANSACTIONS_MAX {
                 let mut window = GtidSet::new();
                 let from = last.saturating_sub(count - 1).max(first);
                 window.add_range(tsid, from, last);
@@ -103,6 +98,7 @@ impl Loss {
                 if let Some((_, _, last_applied)) = applied.ranges().last() {
                     let later = (last_applied + 1..=last).map(|gno| Gtid { tsid, gno });
                     empty.extend(later);
+                    finished = Some(tsid);
                     break;
                 }
                 empty.union(&window);

@@ -11,12 +11,11 @@ use crate::{Failure, dump};
 #[derive(Debug)]
 pub struct EmptyTransactionReader {
     gtid: Gtid,
-    /// When the real transaction was committed, which may be empty too. It is 0 before MySQL 8.0.
+    /// When the real transaction was committed, which may be empty too. Before MySQL 8.0 it is 0, and the
+    /// real one is not empty.
     committed_us: u64,
     inbound: Inbound,
     checksum: Checksum,
-    /// The ID of the server that wrote the file. A replicated transaction keeps that of its origin.
-    server_id: u32,
     has_begun: bool,
 }
 
@@ -36,7 +35,6 @@ impl EmptyTransactionReader {
             committed_us,
             inbound: Inbound::new(PACKET_BYTES_MAX),
             checksum: Checksum::None,
-            server_id: 0,
             has_begun: false,
         };
         // With server ID 0, the dump displaces no replica and does not wait for new events.
@@ -80,17 +78,13 @@ impl EmptyTransactionReader {
             _ if self.has_begun => Some(false),
             kind::FORMAT_DESCRIPTION => {
                 self.checksum = FormatDescription::parse(event).ok()?.checksum;
-                self.server_id = head.server_id;
                 None
             }
             kind::GTID | kind::GTID_TAGGED => {
                 let begun = GtidEvent::parse(event, self.checksum).ok()?;
                 self.has_begun = begun.gtid == Some(self.gtid);
-                // The original can be on its own server, and a substitute can come from a third one.
-                let is_original = match self.committed_us {
-                    0 => head.server_id != self.server_id,
-                    committed_us => begun.original_commit_timestamp == committed_us,
-                };
+                let is_original =
+                    self.committed_us != 0 && begun.original_commit_timestamp == self.committed_us;
                 (self.has_begun && is_original).then_some(false)
             }
             _ => None,
@@ -104,7 +98,7 @@ fn empty_original_is_no_substitute_even_on_its_own_server() {
     binlog.committed_us = |_| Some(7);
     let gtid = binlog.begin();
     binlog.query("COMMIT");
-    for (stored_us, is_substitute) in [(7, false), (6, true)] {
+    for (stored_us, is_substitute) in [(7, false), (6, true), (0, true)] {
         let (mut reader, _) = EmptyTransactionReader::new(gtid, stored_us, &binlog.executed);
         let mut events = binlog.stream.iter();
         let answer = events.find_map(|event| reader.event(event).expect("a valid event"));

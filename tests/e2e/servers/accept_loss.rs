@@ -387,21 +387,34 @@ fn slow_empty_transactions_before_the_promotion_are_recognized() {
 
 #[test]
 fn slow_empty_transactions_from_a_third_server_are_recognized() {
-    let (mut set, operator, proxy) = beside_a_tool("accept-loss-third", Version::V8_4);
-    let missing = write_unreplicated(&set, &proxy);
-    set.servers[2].run(&["STOP REPLICA"]);
-    commit_by_hand(&set.servers[2], &missing);
-    set.servers[1].run(&["STOP REPLICA"]);
-    follow(&set.servers[1], &[set.servers[2].port()]);
-    wait_same_executed(&set.servers[2], &set.servers[1]);
-    kill_source(&mut set);
-    promote(&set.servers[1]);
-    set.servers[1].run(&["INSERT INTO shop.items VALUES (4, 'oats')"]);
-    set.wait_source(1);
-    set.wait_alert("promoted-too-early", "empty transaction");
-    operator
-        .run(&format!("source accept-loss {} --dry-run", set.address(1)))
-        .expect(0, "shop.items: 2 inserted");
+    for version in [Version::V8_4, Version::V5_7] {
+        let (mut set, operator, proxy) = beside_a_tool("accept-loss-third", version);
+        let missing = write_unreplicated(&set, &proxy);
+        // The last stored transaction is empty on the source too.
+        let (range, last) = missing.rsplit_once('-').expect("a range");
+        let (uuid, _) = range.split_once(':').expect("a GTID");
+        let next = last.parse::<u64>().expect("a number") + 1;
+        commit_by_hand(&set.servers[0], &format!("{uuid}:{next}"));
+
+        set.servers[2].run_translated(&["STOP REPLICA"]);
+        commit_by_hand(&set.servers[2], &format!("{range}-{next}"));
+        set.servers[1].run_translated(&["STOP REPLICA"]);
+        follow(&set.servers[1], &[set.servers[2].port()]);
+        wait_same_executed(&set.servers[2], &set.servers[1]);
+        kill_source(&mut set);
+        promote(&set.servers[1]);
+        set.servers[1].run(&["INSERT INTO shop.items VALUES (4, 'oats')"]);
+        set.wait_source(1);
+        set.wait_alert("promoted-too-early", "empty transaction");
+        let accept = format!("source accept-loss {}", set.address(1));
+        operator
+            .run(&format!("{accept} --dry-run"))
+            .expect(0, "shop.items: 2 inserted");
+        operator.run(&format!("{accept} --yes")).expect(0, "");
+        set.wait_cleared(&["promoted-too-early", "source-differs"]);
+        let changes = operator.run("changes --after earliest --until latest");
+        assert!(!changes.expect(0, "oats").output.contains("milk"));
+    }
 }
 
 #[test]

@@ -108,7 +108,8 @@ pub(crate) fn candidate(topology: Topology<'_>, server: &Server) -> Checks {
     let mut checks = Checks::default();
     if topology.view.is_in_maintenance(server) {
         let text = format!(
-            "Is in maintenance. To end that, run `kingbus candidates maintenance {server} --end`."
+            "Is in maintenance. If a `kingbus replicas` command was interrupted, run it again. Otherwise, \
+             end the maintenance with `kingbus candidates maintenance {server} --end`."
         );
         checks.forbid(CheckCode::Maintenance, text);
         return checks;

@@ -6,7 +6,7 @@ use kingbus_api::dump::Gaps;
 use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{DiskId, Epoch, Index, Span};
 use kingbus_base::version::Version;
-use kingbus_binlog::gtid::{GtidSet, Uuid};
+use kingbus_binlog::gtid::{Gtid, GtidSet, Uuid};
 use serde::{Deserialize, Serialize};
 
 use super::base::Base;
@@ -51,6 +51,8 @@ pub struct Applied {
     pub commit_times: Option<CommitTimes>,
     /// The last transaction, if it originated on the source.
     pub last: Option<LastTransaction>,
+    /// The last transaction that is not empty and has no commit time, from cluster version 7 on.
+    pub last_nonempty: Option<Gtid>,
     pub catalog: Catalog,
     /// The cluster membership. Empty until the log has a membership entry.
     pub members: Members,
@@ -115,6 +117,9 @@ impl Applied {
             } else {
                 self.chunk(meta.row.index, chunk);
                 self.set_last(chunk.part, meta.last);
+                if meta.last_nonempty.is_some() && self.stores_promotion_facts() {
+                    self.last_nonempty = meta.last_nonempty;
+                }
                 if let Change::File {
                     name,
                     raise,

@@ -4,7 +4,7 @@
 use kingbus_base::checksum::crc32c;
 use kingbus_base::types::{Index, Span, Term};
 use kingbus_base::version::{Unreadable, Version};
-use kingbus_binlog::event::{self, FileFingerprint, Header};
+use kingbus_binlog::event::{self, Checksum, FileFingerprint, Header};
 use kingbus_binlog::gtid::{Gtid, GtidSet};
 use raft_proto::eraftpb::{Entry, EntryType};
 use serde::{Deserialize, Serialize};
@@ -58,6 +58,8 @@ pub struct Meta {
     pub change: Change,
     /// The last transaction that ends in the entry.
     pub last: Option<LastTransaction>,
+    /// The last of them that is not empty, if the source logs no commit times.
+    pub last_nonempty: Option<Gtid>,
     /// The commit times of the transactions that begin in the entry.
     pub commit_times: CommitTimes,
 }
@@ -96,7 +98,8 @@ impl Meta {
 
     /// Decodes an entry's metadata. Fails in the same cases as [`check`](Self::check).
     pub fn of(entry: &Entry, span: Span, supported_version: Version) -> Result<Meta, Unreadable> {
-        let (content, change, last, commit_times) = read_entry(entry, supported_version)?;
+        let (content, change, last, last_nonempty, commit_times) =
+            read_entry(entry, supported_version)?;
         let (index, term) = (Index(entry.index), Term(entry.term));
         Ok(Meta {
             row: Row {
@@ -107,16 +110,23 @@ impl Meta {
             },
             change,
             last,
+            last_nonempty,
             commit_times,
         })
     }
 }
 
-/// An entry's index content, its effect on the state, its last transaction and its commit times.
-type Read = (Content, Change, Option<LastTransaction>, CommitTimes);
+/// An entry's index content, followed by the other fields of [`Meta`].
+type Read = (
+    Content,
+    Change,
+    Option<LastTransaction>,
+    Option<Gtid>,
+    CommitTimes,
+);
 
 fn without_transactions(content: Content, change: Change) -> Read {
-    (content, change, None, CommitTimes::EMPTY)
+    (content, change, None, None, CommitTimes::EMPTY)
 }
 
 fn read_entry(entry: &Entry, supported_version: Version) -> Result<Read, Unreadable> {
@@ -183,8 +193,22 @@ fn read_body(body: &[u8], supported_version: Version) -> Result<Read, Unreadable
         Content::Chunk(chunk_row(&chunk, events)),
         change,
         last,
+        last.filter(|last| last.committed_us == 0)
+            .and_then(|_| last_nonempty(&chunk, events)),
         times,
     ))
+}
+
+fn last_nonempty(chunk: &Chunk, events: &[u8]) -> Option<Gtid> {
+    let checksum = if chunk.checksum {
+        Checksum::Crc32
+    } else {
+        Checksum::None
+    };
+    let mut transactions = chunk.transactions.iter();
+    let found =
+        transactions.rfind(|one| chunk.part != Part::Whole || !one.is_empty(events, checksum));
+    found.map(|one| one.gtid)
 }
 
 /// Whether the events after the last transaction end with a ROTATE.

@@ -242,14 +242,20 @@ impl Applied {
         if self.file_source == Some(uuid) || !self.stores_promotion_facts() {
             return;
         }
+        // Without a commit time, the copy of an empty transaction would look like a substitute.
+        let gtid = match last.committed_us {
+            0 => self.last_nonempty,
+            _ => Some(last.gtid),
+        };
         let (source, safeguards) = (source.server(), &self.catalog.safeguards);
         // An operator who has forced this source knows that its rows may differ.
         let is_known = safeguards.promoted_without.contains_key(&source)
             || safeguards.differing_tables.contains_key(&source)
-            || self.abandoned().gtids.contains(&last.gtid);
+            || gtid.is_some_and(|gtid| self.abandoned().gtids.contains(&gtid));
         let is_wanted = !is_known && !self.catalog.flavor().is_mariadb();
-        self.catalog.safeguards.unchecked_gtid =
-            is_wanted.then_some((last.gtid, last.committed_us));
+        self.catalog.safeguards.unchecked_gtid = gtid
+            .filter(|_| is_wanted)
+            .map(|gtid| (gtid, last.committed_us));
     }
 
     /// Whether [`SafeguardChange::Identified`] would change anything.

@@ -23,10 +23,6 @@ impl IngestHandler<'_> {
             return;
         }
         self.ingest.empty_check_at = now.after_ms(FIRST_EVENT_MS_MAX);
-        // Without a commit time, a server's own empty transaction would look like a substitute.
-        if committed_us == 0 && gtid.tsid.uuid == facts.server_uuid {
-            return self.checked_empty(false);
-        }
         self.out.push_back(Effect::Source(SourceEffect::CheckEmpty {
             epoch: self.ingest.epoch,
             definition: definition.clone(),

@@ -202,6 +202,7 @@ impl Log {
             row,
             change,
             last,
+            last_nonempty: None,
             commit_times: CommitTimes::EMPTY,
         };
         if self.applied.begins_file(&meta) {

@@ -180,6 +180,7 @@ impl From<Applied> for applied::Applied {
             skipped: GtidSet::new(),
             ancestors: Vec::new(),
             schemas: None,
+            last_nonempty: None,
             schema_parts: Default::default(),
             schema_tracking: Default::default(),
             generations: Vec::new(),

@@ -56,6 +56,7 @@ enum Field {
     UncheckedGtid((Gtid, u64)),
     /// In the order of each sink's topics.
     SinkTopicEnds(BTreeMap<String, Vec<u64>>),
+    LastNonempty(Gtid),
 }
 
 /// What a state and its base have in addition to version 2.
@@ -147,7 +148,8 @@ impl Field {
             | Field::SourceEvents(_)
             | Field::Abandonments(_)
             | Field::UncheckedGtid(_)
-            | Field::SinkTopicEnds(_) => Version(7),
+            | Field::SinkTopicEnds(_)
+            | Field::LastNonempty(_) => Version(7),
         }
     }
 
@@ -212,6 +214,7 @@ impl Field {
             (!abandonments.is_empty()).then_some(Field::Abandonments(abandonments)),
             unchecked_gtid.map(Field::UncheckedGtid),
             (!ends.is_empty()).then_some(Field::SinkTopicEnds(ends)),
+            applied.last_nonempty.map(Field::LastNonempty),
         ];
         let fields: Vec<Field> = fields.into_iter().flatten().collect();
         assert!(
@@ -239,6 +242,7 @@ impl Field {
             Field::SourceEvents(events) => safeguards.source_events = Some(events),
             Field::Abandonments(all) => safeguards.abandonments = all,
             Field::UncheckedGtid(gtid) => safeguards.unchecked_gtid = Some(gtid),
+            Field::LastNonempty(gtid) => applied.last_nonempty = Some(gtid),
             Field::HeldBack(servers) => safeguards.held_back = servers,
             Field::SemiSyncExpected => safeguards.is_semi_sync_expected = true,
             Field::ServerCas(cas) => safeguards.server_cas = cas,
