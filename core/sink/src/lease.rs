@@ -6,6 +6,8 @@
 //! A paused process can still send after its time. Unless the destination fences it, it then rewinds the
 //! sink, so that the newer values follow its stale ones.
 
+use std::collections::BTreeMap;
+
 use kingbus_api::stream_position::StreamPosition;
 use kingbus_log::state::delivery::DeliveryChange;
 
@@ -228,12 +230,12 @@ impl Acknowledged {
     }
 
     fn add(&mut self, mut change: DeliveryChange) {
-        if let DeliveryChange::SetTopicEnds(ends) = &mut change {
-            for earlier in &mut self.changes {
-                if let DeliveryChange::SetTopicEnds(all) = earlier {
-                    all.extend(&*ends);
-                    std::mem::swap(all, ends);
-                }
+        use DeliveryChange::{SetLastRecords, SetTopicEnds};
+        for earlier in &mut self.changes {
+            match (&mut change, earlier) {
+                (SetTopicEnds(new), SetTopicEnds(all)) => merge(new, all),
+                (SetLastRecords(new), SetLastRecords(all)) => merge(new, all),
+                _ => {}
             }
         }
         self.changes.retain(|earlier| !supersedes(&change, earlier));
@@ -241,8 +243,14 @@ impl Acknowledged {
     }
 }
 
+/// Adds the earlier entries to `new`, whose own take precedence. There are usually far more earlier ones.
+fn merge<K: Ord, V>(new: &mut BTreeMap<K, V>, earlier: &mut BTreeMap<K, V>) {
+    earlier.extend(std::mem::take(new));
+    std::mem::swap(earlier, new);
+}
+
 fn supersedes(change: &DeliveryChange, earlier: &DeliveryChange) -> bool {
-    use DeliveryChange::{SetDeadLetter, SetInDoubtAfter, SetTopicEnds, Stale};
+    use DeliveryChange::{SetDeadLetter, SetInDoubtAfter, SetLastRecords, SetTopicEnds, Stale};
     match (change, earlier) {
         (
             Stale { tables, reason, .. },
@@ -254,6 +262,7 @@ fn supersedes(change: &DeliveryChange, earlier: &DeliveryChange) -> bool {
         ) => tables == earlier_tables && reason == earlier_reason,
         (SetDeadLetter(_), SetDeadLetter(_))
         | (SetInDoubtAfter(_), SetInDoubtAfter(_))
+        | (SetLastRecords(_), SetLastRecords(_))
         | (SetTopicEnds(_), SetTopicEnds(_)) => true,
         _ => false,
     }

@@ -21,6 +21,7 @@ mod headers;
 pub mod hidden;
 mod intake;
 pub mod kafka;
+mod last_records;
 mod lease;
 pub mod needs;
 mod outbox;
@@ -46,6 +47,7 @@ pub use config::{
     StaleRules, TopicRole, Topics, check_name, declare_tables, initialize, initialize_copy, merge,
     without_secrets,
 };
+pub use last_records::{ExpectedRecord, RecordCheck, last_record};
 pub use lease::{LEASE_MS, TRANSIT_MS_MAX};
 pub use record::{Header, Partition, Record, RecordKind, Route};
 pub use topic_watch::{TopicIdentity, TopicState, WATCHED_TOPICS_MAX, known_topics};

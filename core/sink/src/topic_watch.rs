@@ -2,6 +2,7 @@
 //! records, or that it has lost records, as after an unclean leader election.
 //!
 //! An epoch knows the end of each partition. The log has only their sum, with which the next epoch compares.
+//! [`LastRecords`] finds the losses that later records hide.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -11,17 +12,18 @@ use kingbus_api::sink_tables::{StaleReason, TableSet};
 use kingbus_base::fingerprint::Fingerprint;
 use kingbus_base::injected::{Bug, injected};
 use kingbus_base::version::Version;
-use kingbus_log::state::delivery::{DeliveryChange, TOPICS_MAX};
+use kingbus_log::state::delivery::{DeliveryChange, LastRecord, TOPICS_MAX};
 use kingbus_schema::{History, Name};
 
 use crate::Config;
+use crate::last_records::{LastRecords, RecordCheck};
 use crate::worker::Assignment;
 
 /// An epoch watches this many topics, including those that the log has no room for.
 pub const WATCHED_TOPICS_MAX: usize = 100_000;
 
 /// What the brokers have said about a table's topic.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TopicState {
     pub name: String,
     pub table: Arc<Name>,
@@ -29,6 +31,8 @@ pub struct TopicState {
     pub identity: Option<TopicIdentity>,
     /// By partition: the offsets of the records that were just acknowledged, or an empty range at its end.
     pub offsets: BTreeMap<i32, Range<u64>>,
+    /// The last of those records.
+    pub last_records: BTreeMap<i32, LastRecord>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,7 +47,11 @@ pub struct TopicIdentity {
 pub(crate) struct TopicWatch {
     topics: BTreeMap<u32, Watched>,
     stored_count: usize,
+    last_records: LastRecords,
 }
+
+/// What to store and to read back, after news about a topic.
+pub(crate) type Consequences = (Vec<DeliveryChange>, Option<RecordCheck>);
 
 #[derive(Debug, Default)]
 struct Watched {
@@ -76,8 +84,7 @@ pub fn known_topics(config: &Config, stored: &Assignment, history: &History) -> 
             .then(|| TopicState {
                 name,
                 table: Arc::new(table.clone()),
-                identity: None,
-                offsets: BTreeMap::new(),
+                ..TopicState::default()
             })
     });
     states.collect()
@@ -98,6 +105,7 @@ impl TopicWatch {
         TopicWatch {
             topics: topics.collect(),
             stored_count: delivery.topics.len(),
+            last_records: LastRecords::new(delivery),
         }
     }
 
@@ -105,14 +113,13 @@ impl TopicWatch {
         self.topics.contains_key(&fingerprint(topic))
     }
 
-    /// Returns what to store.
     pub(crate) fn observe(
         &mut self,
         state: &TopicState,
         stored: &Assignment,
         config: &Config,
         version: Version,
-    ) -> Vec<DeliveryChange> {
+    ) -> Consequences {
         let name = fingerprint(&state.name);
         let identity = state
             .identity
@@ -135,10 +142,47 @@ impl TopicWatch {
                 changes.push(change);
             }
         }
-        if has_changed {
+        if has_changed || self.last_records.is_truncated(state) {
             changes.extend(mark(&state.table, stored, config));
+            self.last_records.forget(&state.name);
+            changes.extend(self.take_last_records(version));
         }
-        changes
+        let watched = self.topics.get(&name);
+        let check = watched.and_then(|watched| self.last_records.observe(state, &watched.ends));
+        (changes, check)
+    }
+
+    /// Takes the answer to a check.
+    pub(crate) fn checked(
+        &mut self,
+        lost: &RecordCheck,
+        stored: &Assignment,
+        config: &Config,
+        version: Version,
+    ) -> Consequences {
+        let (has_lost, next) = self.last_records.checked(lost);
+        let mut changes = Vec::new();
+        if has_lost {
+            changes.extend(mark(&lost.table, stored, config));
+        }
+        changes.extend(self.take_last_records(version));
+        (changes, next)
+    }
+
+    /// Takes the outcome of a batch, and returns what to store.
+    pub(crate) fn sent(
+        &mut self,
+        has_failed: bool,
+        is_committed: bool,
+        version: Version,
+    ) -> Option<DeliveryChange> {
+        self.last_records.sent(has_failed, is_committed);
+        self.take_last_records(version)
+    }
+
+    fn take_last_records(&mut self, version: Version) -> Option<DeliveryChange> {
+        let change = self.last_records.take_change();
+        change.filter(|change| change.version() <= version)
     }
 
     /// Returns whether the log has to know.

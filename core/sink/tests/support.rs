@@ -14,7 +14,7 @@ use kingbus_log::state::catalog::Catalog;
 use kingbus_log::state::cdc::{CdcChange, Checkpoint, SinkDefinition};
 use kingbus_sink::comparison::{ReadError, Swept};
 use kingbus_sink::worker::{Assignment, FenceError, Input, Output, Proposal, TICK_MS};
-use kingbus_sink::{Config, Failure, Record, TopicState, Worker};
+use kingbus_sink::{Config, Failure, Record, RecordCheck, TopicState, Worker};
 use serde_json::Value;
 
 pub(crate) struct Log {
@@ -43,6 +43,10 @@ pub(crate) struct Node {
     /// Whether the test itself ends a load.
     pub is_load_slow: bool,
     pub resumptions: usize,
+    /// The test answers them.
+    pub record_checks: Vec<RecordCheck>,
+    /// What the topic reports during the next batch, and whether that batch fails.
+    pub next_report: Option<(TopicState, bool)>,
     pub now_ms: u64,
 }
 
@@ -106,6 +110,8 @@ impl Node {
             differences: None,
             is_load_slow: false,
             resumptions: 0,
+            record_checks: Vec::new(),
+            next_report: None,
             now_ms: 0,
         }
     }
@@ -151,6 +157,15 @@ impl Node {
                     Input::Disconnected((0, Failure::NeedsKey(topic.to_owned())))
                 }
                 Output::Send(batch) => {
+                    if let Some((state, fails)) = self.next_report.take() {
+                        self.worker.step(Input::Topic(state), self.now_ms);
+                        if fails {
+                            let failure = Failure::transient("no reply".to_owned());
+                            self.worker
+                                .step(Input::Disconnected((0, failure)), self.now_ms);
+                            continue;
+                        }
+                    }
                     if batch.is_transaction {
                         let ids = Vec::from_iter(batch.records.iter().map(|record| &*record.id));
                         self.transactions.push(ids.join(" "));
@@ -167,8 +182,7 @@ impl Node {
                     Input::TopicLoaded(Ok(TopicState {
                         name: request.topic,
                         table: request.table,
-                        identity: None,
-                        offsets: Default::default(),
+                        ..TopicState::default()
                     }))
                 }
                 Output::LoadTopic(_) if self.is_load_slow => continue,
@@ -186,6 +200,10 @@ impl Node {
                 }
                 Output::ResumeSnapshot => {
                     self.resumptions += 1;
+                    continue;
+                }
+                Output::CheckRecords(check) => {
+                    self.record_checks.push(check);
                     continue;
                 }
                 Output::Warning(_) => continue,

@@ -56,7 +56,9 @@ impl Node {
                 self.read = claimed.position.scn.0;
                 Input::Opened(Ok(world.log.config.clone()))
             }
-            Some(Output::Fence | Output::LoadTopic(_) | Output::Sweep(..)) => {
+            Some(
+                Output::Fence | Output::LoadTopic(_) | Output::Sweep(..) | Output::CheckRecords(_),
+            ) => {
                 unreachable!("fencing is off")
             }
             Some(Output::Close) => {

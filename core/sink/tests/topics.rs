@@ -12,7 +12,7 @@ use kingbus_cdc::event::{Change, ChangeKind, Event};
 use kingbus_cdc::snapshot::Milestone;
 use kingbus_sink::comparison::ReadError;
 use kingbus_sink::worker::{Facts, Input};
-use kingbus_sink::{TopicIdentity, TopicState, Worker};
+use kingbus_sink::{TopicIdentity, TopicState, Worker, last_record};
 use serde_json::json;
 
 use crate::support::{Node, boundary, row};
@@ -27,8 +27,8 @@ fn start(node: &mut Node) {
     node.wait(5_000);
 }
 
-fn report(node: &mut Node, offsets: &[(i32, Range<u64>)]) {
-    node.step(Input::Topic(TopicState {
+fn state(offsets: &[(i32, Range<u64>)]) -> TopicState {
+    TopicState {
         name: "s.d.t".to_owned(),
         table: Arc::new(("d".to_owned(), "t".to_owned())),
         identity: Some(TopicIdentity {
@@ -36,8 +36,68 @@ fn report(node: &mut Node, offsets: &[(i32, Range<u64>)]) {
             partitions: 2,
         }),
         offsets: offsets.iter().cloned().collect(),
-    }));
+        ..TopicState::default()
+    }
+}
+
+fn report(node: &mut Node, offsets: &[(i32, Range<u64>)]) {
+    node.step(Input::Topic(state(offsets)));
     node.wait(2_000);
+}
+
+/// Delivers a transaction, whose record is first acknowledged at this offset.
+fn write(node: &mut Node, scn: u64, offset: u64, fails: bool) {
+    let written = TopicState {
+        last_records: [(0, last_record(offset, b"id", b"row"))].into(),
+        ..state(&[(0, offset..offset + 1)])
+    };
+    node.next_report = Some((written, fails));
+    node.feed(vec![
+        Event::Change(row(ChangeKind::Upsert, scn, "1")),
+        boundary(scn),
+    ]);
+    node.wait(5_000);
+}
+
+/// Answers the only check, and returns the offset that it was for.
+fn answer(node: &mut Node, is_lost: bool) -> u64 {
+    let mut check = node.record_checks.pop().expect("a check");
+    assert!(node.record_checks.is_empty());
+    let offset = check.records[&0].record.offset;
+    check.records.retain(|_, _| is_lost);
+    node.step(Input::RecordsChecked(check));
+    node.wait(2_000);
+    offset
+}
+
+#[test]
+fn last_committed_record_is_read_back_after_a_failed_batch() {
+    for is_lost in [false, true] {
+        let mut node = Node::new(json!({ "kafka": "k" }));
+        start(&mut node);
+        write(&mut node, 1, 0, false);
+        write(&mut node, 2, 1, false);
+        write(&mut node, 3, 2, true);
+        assert!(node.record_checks.is_empty());
+        write(&mut node, 4, 9, false);
+        assert_eq!(answer(&mut node, is_lost), 1);
+        assert_eq!(stale(&node) == ["d.t topic-changed"], is_lost);
+    }
+}
+
+#[test]
+fn next_epoch_repeats_an_unanswered_check_although_there_are_newer_records() {
+    let mut node = Node::new(json!({ "kafka": "k" }));
+    start(&mut node);
+    write(&mut node, 1, 0, false);
+    start(&mut node);
+    write(&mut node, 2, 5, false);
+    assert!(node.record_checks.pop().is_some());
+    start(&mut node);
+    report(&mut node, &[(0, 6..6), (1, 0..0)]);
+    assert_eq!(answer(&mut node, true), 0);
+    assert_eq!(stale(&node), ["d.t topic-changed"]);
+    assert!(node.log.stored().delivery.last_records.is_empty());
 }
 
 #[test]
@@ -64,6 +124,17 @@ fn offset_that_goes_back_makes_the_table_stale_even_after_a_takeover() {
             "{offsets:?}"
         );
     }
+}
+
+#[test]
+fn growth_of_one_partition_does_not_hide_the_loss_in_another() {
+    let mut node = Node::new(json!({ "kafka": "k" }));
+    start(&mut node);
+    report(&mut node, &[(0, 3..3), (1, 5..5)]);
+    write(&mut node, 1, 3, false);
+    start(&mut node);
+    report(&mut node, &[(0, 3..3), (1, 9..9)]);
+    assert_eq!(stale(&node), ["d.t topic-changed"]);
 }
 
 #[test]

@@ -4,8 +4,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use kingbus_log::state::delivery::LastRecord;
 use kingbus_sink::comparison::{SINK_HEADER, TopicRecord};
-use kingbus_sink::{Record, RecordKind};
+use kingbus_sink::{Record, RecordKind, last_record};
 use serde_json::Value;
 
 #[derive(Default)]
@@ -62,6 +63,14 @@ impl Destination {
 
     pub fn end_of(&self, topic: &str) -> u64 {
         self.topics.get(topic).map_or(0, Vec::len) as u64
+    }
+
+    pub fn record_at(&self, topic: &str, offset: u64) -> Option<LastRecord> {
+        let records = self.batches.iter().flatten();
+        let record = records
+            .filter(|one| one.route.topic == topic)
+            .nth(offset as usize)?;
+        Some(last_record(offset, record.id.as_bytes(), &record.value))
     }
 
     /// Loses the latest batches, as a broker does whose disk is restored. Returns their records.

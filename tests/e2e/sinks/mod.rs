@@ -5,6 +5,7 @@ mod avro;
 mod brokers;
 mod copy;
 mod debezium;
+mod lost_records;
 mod migrations;
 mod outbox;
 mod refusals;

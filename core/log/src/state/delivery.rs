@@ -14,6 +14,8 @@ use super::stale_tables::{StaleTables, Sweep};
 pub const SEQUENCE_STEP: u64 = 1_000_000;
 /// A sink notices changes to this many topics.
 pub const TOPICS_MAX: usize = 1_000;
+/// It stores its last record in this many partitions.
+const LAST_RECORDS_MAX: usize = 1_000;
 const SKIPPED_MAX: usize = 128;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,6 +49,18 @@ pub struct Delivery {
     /// The sum of the end offsets of each of those topics. From cluster version 7 on, and stored separately.
     #[serde(skip)]
     pub topic_ends: BTreeMap<u32, u64>,
+    /// By topic and partition, and stored like the ends.
+    #[serde(skip)]
+    pub last_records: BTreeMap<(u32, i32), LastRecord>,
+}
+
+/// The last record that a sink has committed to a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LastRecord {
+    pub offset: u64,
+    /// The fingerprint of its ID.
+    pub id: u32,
+    pub is_tombstone: bool,
 }
 
 /// The result of the last attempt to fence a sink's earlier Kafka producers.
@@ -120,13 +134,14 @@ pub enum DeliveryChange {
     },
     /// This and the following ones are from cluster version 7 on.
     SetTopicEnds(BTreeMap<u32, u64>),
+    SetLastRecords(BTreeMap<(u32, i32), Option<LastRecord>>),
 }
 
 impl DeliveryChange {
     /// Returns the lowest cluster version at which it may be stored.
     pub fn version(&self) -> Version {
         Version(match self {
-            DeliveryChange::SetTopicEnds(_) => 7,
+            DeliveryChange::SetTopicEnds(_) | DeliveryChange::SetLastRecords(_) => 7,
             DeliveryChange::SetTopic { .. }
             | DeliveryChange::EndRead {
                 sweep: Sweep::ComparedTables,
@@ -140,7 +155,9 @@ impl DeliveryChange {
     pub fn may_lag(&self) -> bool {
         matches!(
             self,
-            DeliveryChange::SetInDoubtAfter(_) | DeliveryChange::SetTopicEnds(_)
+            DeliveryChange::SetInDoubtAfter(_)
+                | DeliveryChange::SetTopicEnds(_)
+                | DeliveryChange::SetLastRecords(_)
         )
     }
 }
@@ -204,6 +221,7 @@ impl Delivery {
             DeliveryChange::SetTopic { name, identity } => {
                 self.topics.remove(&name);
                 self.topic_ends.remove(&name);
+                self.last_records.retain(|(topic, _), _| *topic != name);
                 self.topics
                     .extend(identity.map(|identity| (name, identity)));
             }
@@ -211,6 +229,16 @@ impl Delivery {
                 ends.retain(|name, _| self.topics.contains_key(name));
                 self.topic_ends.extend(ends);
                 self.topic_ends.retain(|_, end| *end > 0);
+            }
+            DeliveryChange::SetLastRecords(records) => {
+                for (key, record) in records {
+                    self.last_records.remove(&key);
+                    if self.topics.contains_key(&key.0)
+                        && self.last_records.len() < LAST_RECORDS_MAX
+                    {
+                        self.last_records.extend(record.map(|record| (key, record)));
+                    }
+                }
             }
         }
     }

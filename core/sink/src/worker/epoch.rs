@@ -113,7 +113,7 @@ impl Epoch {
             (Input::Stalled(text), Phase::Open(_)) => activity.fail(&text),
             (Input::Sent(outcome), Phase::Open(pipeline)) => {
                 lease.sent(now_ms);
-                pipeline.sent(outcome, &stored.delivery, lease, now_ms, activity)?;
+                pipeline.sent(outcome, &stored.delivery, facts, lease, now_ms, activity)?;
             }
             (Input::Disconnected(failure), Phase::Open(pipeline)) => {
                 pipeline.disconnected();
@@ -132,7 +132,10 @@ impl Epoch {
                 pipeline.swept(result, stored, activity)?
             }
             (Input::Topic(state), Phase::Open(pipeline)) => {
-                pipeline.observe_topic(&state, stored, facts, lease)?;
+                pipeline.observe_topic(&state, stored, facts, lease, activity)?;
+            }
+            (Input::RecordsChecked(lost), Phase::Open(pipeline)) => {
+                pipeline.records_checked(&lost, stored, facts, lease, activity)?;
             }
             (Input::Closed, Phase::Closing) => self.phase = Phase::Closed,
             (_, Phase::Opening | Phase::Open(_) | Phase::Closing | Phase::Closed) => {

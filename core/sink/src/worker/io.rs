@@ -18,7 +18,7 @@ use kingbus_schema::{History, Selection, SourceTraits};
 use crate::comparison::{HiddenColumns, ReadError, Request, Swept};
 use crate::lease::Acknowledged;
 use crate::tables::selection_of;
-use crate::{Batch, Config, Failure, Outcome, TopicState};
+use crate::{Batch, Config, Failure, Outcome, RecordCheck, TopicState};
 
 /// The longest time between two inputs.
 pub const TICK_MS: u64 = 100;
@@ -49,6 +49,8 @@ pub enum Input {
     Swept(Result<Swept, ReadError>),
     /// Before a producer first uses a topic, after each batch, and now and then. Only while the sink is open.
     Topic(TopicState),
+    /// With the lost records. Only while the sink is open.
+    RecordsChecked(RecordCheck),
     Closed,
 }
 
@@ -102,6 +104,9 @@ pub enum Output {
     /// Pass these jobs to the stream. They may be dropped.
     Reread(Vec<Job>),
     ResumeSnapshot,
+    /// Read these records back beside everything else, and answer with `RecordsChecked`. One is outstanding
+    /// at most for each topic.
+    CheckRecords(RecordCheck),
     /// For the server log.
     Warning(String),
 }

@@ -18,8 +18,8 @@ use crate::queue::{Next, Queue};
 use crate::reads::Reads;
 use crate::repairs::{Automation, Repairs};
 use crate::status_records::StatusRecords;
-use crate::topic_watch::TopicWatch;
-use crate::{Config, OnReject, OnStale, Outcome, Record, TopicState};
+use crate::topic_watch::{Consequences, TopicWatch};
+use crate::{Config, OnReject, OnStale, Outcome, Record, RecordCheck, TopicState};
 
 /// A sink that has nothing to send has recovered once it has run for this long.
 const IDLE_RECOVERY_MS: u64 = 2_000;
@@ -146,7 +146,7 @@ impl Pipeline {
         if let Ok(state) = &result
             && self.was_topic_known
         {
-            self.observe_topic(state, stored, facts, lease)?;
+            self.observe_topic(state, stored, facts, lease, activity)?;
         }
         self.intake.reads().topic_loaded(result.map(drop));
         self.intake.resume(stored, &mut self.queue);
@@ -166,24 +166,49 @@ impl Pipeline {
         Ok(())
     }
 
-    /// Fails if a comparison may have seen the topic as it was before. The next epoch starts another.
     pub(super) fn observe_topic(
         &mut self,
         state: &TopicState,
         stored: &Assignment,
         facts: &Facts,
         lease: &mut Lease,
+        activity: &mut Activity,
     ) -> Result<(), End> {
-        let mut is_stale = false;
-        for change in self
+        let consequences = self
             .topics
-            .observe(state, stored, &self.config, facts.version)
-        {
+            .observe(state, stored, &self.config, facts.version);
+        self.act_on_topic(consequences, lease, activity)
+    }
+
+    pub(super) fn records_checked(
+        &mut self,
+        lost: &RecordCheck,
+        stored: &Assignment,
+        facts: &Facts,
+        lease: &mut Lease,
+        activity: &mut Activity,
+    ) -> Result<(), End> {
+        let consequences = self
+            .topics
+            .checked(lost, stored, &self.config, facts.version);
+        self.act_on_topic(consequences, lease, activity)
+    }
+
+    /// Fails if a comparison may have seen the topic as it was before. The next epoch starts another.
+    fn act_on_topic(
+        &mut self,
+        (changes, check): Consequences,
+        lease: &mut Lease,
+        activity: &mut Activity,
+    ) -> Result<(), End> {
+        activity.outputs.extend(check.map(Output::CheckRecords));
+        let mut is_stale = false;
+        for change in changes {
             is_stale |= matches!(change, DeliveryChange::Stale { .. });
             lease.add(change);
         }
         if is_stale {
-            // Once new records have replaced the lost ones, no later epoch could notice the loss.
+            // Once new records have replaced the lost ones, a later epoch may not notice the loss.
             lease.renew_early();
         }
         if !is_stale || !self.config.policy.compares() {
@@ -306,10 +331,12 @@ impl Pipeline {
         &mut self,
         outcome: Outcome,
         stored: &Delivery,
+        facts: &Facts,
         lease: &mut Lease,
         now_ms: u64,
         activity: &mut Activity,
     ) -> Result<(), End> {
+        let has_failed = outcome.is_err();
         let has_committed = outcome.is_ok() && self.producer.is_exactly_once();
         let committed_advances = has_committed.then(|| self.queue.batch_advances().count());
         let has_dead_letter = self.queue.starts_with_dead_letter();
@@ -321,6 +348,12 @@ impl Pipeline {
             retries = matches!(next, Next::Retry(_)),
             "the destination has answered"
         );
+        if let Some(change) = self
+            .topics
+            .sent(has_failed, acknowledged > 0, facts.version)
+        {
+            lease.add(change);
+        }
         activity.report.records += acknowledged as u64;
         activity.report.dead_letters += u64::from(has_dead_letter && acknowledged > 0);
         // What has committed together is stored together, even if the lease is full.

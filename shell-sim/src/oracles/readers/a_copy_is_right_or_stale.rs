@@ -36,6 +36,8 @@ pub struct CopyCheck {
     /// The tables whose difference the operator has accepted, with the reads that have started since.
     acknowledged: BTreeMap<&'static str, BTreeSet<TableSet>>,
     losses: BTreeMap<&'static str, Loss>,
+    /// The tables with an earlier loss, after which the sink may know none of their records.
+    forgotten: BTreeSet<&'static str>,
 }
 
 /// A loss of records that has not made its table stale yet.
@@ -66,6 +68,7 @@ impl CopyCheck {
                         _,
                     ) if tables.contains(&table) => {
                         self.losses.remove(name);
+                        self.forgotten.insert(name);
                     }
                     (DeliveryChange::Reduce { tables, .. }, _)
                         if update.change.is_none() && tables.contains(&table) =>
@@ -102,8 +105,8 @@ impl CopyCheck {
             .insert(name.expect("a table of the model"), loss);
     }
 
-    /// Takes note of what an epoch is told. Returns true if records that it knows nothing of hide a loss from
-    /// it, which is a documented limit.
+    /// Takes note of what an epoch is told. Returns true if records that it knows nothing of hide a further
+    /// loss from it, which is a documented limit.
     pub fn reported(&mut self, topic: &TopicState, epoch: Index) -> bool {
         let Some((name, loss)) = self
             .losses
@@ -112,8 +115,9 @@ impl CopyCheck {
         else {
             return false;
         };
-        let is_refilled =
-            loss.told.insert(epoch) && topic.offsets[&0].start > loss.topic.offsets[&0].end;
+        let is_refilled = loss.told.insert(epoch)
+            && self.forgotten.contains(name)
+            && topic.offsets[&0].start > loss.topic.offsets[&0].end;
         if is_refilled {
             self.acknowledged.insert(name, BTreeSet::new());
         }

@@ -77,7 +77,9 @@ impl OrderCheck {
                 has_changes: update.delivery.iter().any(|change| {
                     !matches!(
                         change,
-                        DeliveryChange::SetInDoubtAfter(_) | DeliveryChange::SetTopicEnds(_)
+                        DeliveryChange::SetInDoubtAfter(_)
+                            | DeliveryChange::SetTopicEnds(_)
+                            | DeliveryChange::SetLastRecords(_)
                     )
                 }),
             }),

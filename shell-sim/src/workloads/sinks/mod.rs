@@ -95,6 +95,7 @@ pub(crate) const WORKLOAD: Registration = Registration {
         ("equal_row_not_sent", Rate::Expected),
         ("excused_refilled_topic", Rate::Excuse(10_000)),
         ("leftover_deleted", Rate::Expected),
+        ("refilled_topic_noticed", Rate::Rare),
         ("sink_advice_followed", Rate::Expected),
         ("sink_batch_sent", Rate::Expected),
         ("sink_commit_in_doubt", Rate::Expected),

@@ -157,6 +157,7 @@ impl Sinks {
                 self.open(env, node, claimed);
             }
             Output::Fence => self.fence(env, node),
+            Output::CheckRecords(check) => self.check_records(env, node, check),
             Output::LoadTopic(request) => self.load_topic(env, node, request),
             Output::Sweep(scn, rules) => self.sweep(env, node, scn, rules),
             Output::Send(mut batch) => {

@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use kingbus_schema::Name;
 use kingbus_sink::worker::{Assignment, Input};
-use kingbus_sink::{Batch, Config, Record, TopicIdentity, TopicRole, TopicState, known_topics};
+use kingbus_sink::{
+    Batch, Config, Record, RecordCheck, TopicIdentity, TopicRole, TopicState, known_topics,
+};
 
 use super::{Sinks, WATCHES};
 use crate::engine::Env;
@@ -23,6 +25,7 @@ pub(super) struct Watch {
     prepared: BTreeSet<String>,
     /// They precede the result of the current call.
     pub(super) reports: VecDeque<TopicState>,
+    answers: VecDeque<RecordCheck>,
 }
 
 impl Sinks {
@@ -72,6 +75,20 @@ impl Sinks {
         let is_refilled = self.check.reported(&state, epoch);
         env.probes.hit_if(is_refilled, "excused_refilled_topic");
         self.step(env, node, Input::Topic(state));
+        while let Some(lost) = self.runner(node).watch.answers.pop_front() {
+            self.step(env, node, Input::RecordsChecked(lost));
+        }
+    }
+
+    pub(super) fn check_records(&mut self, env: &mut Env<'_>, node: usize, mut check: RecordCheck) {
+        let destination = &self.outside.as_ref().expect("there is a sink").destination;
+        check.records.retain(|_, expected| {
+            let found = destination.record_at(&check.topic, expected.record.offset);
+            found.is_some() && expected.is_lost(found)
+        });
+        env.probes
+            .hit_if(!check.records.is_empty(), "refilled_topic_noticed");
+        self.runner(node).watch.answers.push_back(check);
     }
 
     /// Applies a batch, and returns the offsets of its records.
@@ -85,6 +102,8 @@ impl Sinks {
         for state in &mut states {
             let end = destination.end_of(&state.name);
             state.offsets.values_mut().for_each(|range| range.end = end);
+            let last = destination.record_at(&state.name, end - 1);
+            state.last_records.extend(last.map(|last| (0, last)));
         }
         states
     }
@@ -131,6 +150,7 @@ pub(super) fn state_of(destination: &Destination, name: &str, table: &Arc<Name>)
             partitions: 1,
         }),
         offsets: [(0, end..end)].into(),
+        last_records: BTreeMap::new(),
     }
 }
 

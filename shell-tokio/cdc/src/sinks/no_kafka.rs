@@ -8,12 +8,14 @@ use kingbus_base::invalid::InvalidValue;
 use kingbus_sink::comparison::{ReadError, TopicRecord};
 use kingbus_sink::needs::Needs;
 use kingbus_sink::worker::{FenceError, Input};
-use kingbus_sink::{Batch, Config, TopicIdentity, TopicState};
+use kingbus_sink::{Batch, Config, RecordCheck, TopicIdentity, TopicState};
 use tokio::sync::{mpsc, watch};
 
 use super::error::SinkError;
 
 pub(super) enum Kafka {}
+
+pub(super) type TopicChannels = (mpsc::Receiver<Input>, std::sync::mpsc::Sender<RecordCheck>);
 
 impl Kafka {
     pub(super) async fn new(_: Arc<Config>, _: u64) -> Result<Kafka, SinkError> {
@@ -39,7 +41,7 @@ impl Kafka {
         match *self {}
     }
 
-    pub(super) fn take_topic_states(&mut self) -> Option<mpsc::Receiver<TopicState>> {
+    pub(super) fn take_topic_channels(&mut self) -> Option<TopicChannels> {
         match *self {}
     }
 

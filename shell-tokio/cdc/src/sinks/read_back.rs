@@ -1,7 +1,7 @@
 //! Does the I/O of a [`Comparison`]: reads the topic, fetches its schemas, and keeps the index in a
 //! temporary file. It has clients of its own, so that the sink keeps sending meanwhile.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
@@ -83,7 +83,7 @@ impl ReadBack {
             name: self.request.topic.clone(),
             table: self.request.table.clone(),
             identity,
-            offsets: BTreeMap::new(),
+            ..TopicState::default()
         })
     }
 

@@ -15,8 +15,8 @@ use kingbus_platform::tasks::{Restarts, catch_panic};
 use kingbus_schema::History;
 use kingbus_sink::comparison::Swept;
 use kingbus_sink::worker::{Assignment, Facts, Input, Output, TICK_MS};
-use kingbus_sink::{Config, TopicState, Worker, known_topics};
-use tokio::sync::{Mutex, mpsc, watch};
+use kingbus_sink::{Config, Worker, known_topics};
+use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
@@ -47,7 +47,7 @@ struct Runner {
     events: Option<EventStream>,
     read_back: Option<Arc<ReadBack>>,
     destination: Option<Arc<Mutex<Destination>>>,
-    topic_states: Option<mpsc::Receiver<TopicState>>,
+    topic_channels: Option<kafka::TopicChannels>,
     /// What the worker has been told in this epoch.
     kafka_sinks: usize,
     proposing: Operation<Input>,
@@ -92,7 +92,7 @@ impl Runner {
             events: None,
             read_back: None,
             destination: None,
-            topic_states: None,
+            topic_channels: None,
             kafka_sinks: 0,
             proposing: None,
             opening: None,
@@ -140,7 +140,7 @@ impl Runner {
                 Input::Tick
             }
             // It comes before the result of the call that has noticed it.
-            Some(state) = async { self.topic_states.as_mut()?.recv().await } => Input::Topic(state),
+            Some(input) = async { self.topic_channels.as_mut()?.0.recv().await } => input,
             input = finish(&mut self.calling) => input,
             input = finish(&mut self.comparing) => {
                 if !matches!(input, Input::TopicLoaded(Ok(_)) | Input::Swept(Ok(Swept::Leftovers(_)))) {
@@ -151,7 +151,7 @@ impl Runner {
             opened = finish(&mut self.opening) => Input::Opened(opened.map(|(config, events, mut to)| {
                 self.events = Some(events);
                 self.config = Some(config.clone());
-                self.topic_states = to.kafka().and_then(|kafka| kafka.client.take_topic_states());
+                self.topic_channels = to.kafka().and_then(|kafka| kafka.client.take_topic_channels());
                 self.destination = Some(Arc::new(Mutex::new(to)));
                 config
             })),
@@ -228,7 +228,7 @@ impl Runner {
                 }));
             }
             Output::Close => {
-                self.topic_states = None;
+                self.topic_channels = None;
                 self.events = None;
                 self.read_back = None;
                 self.comparing = None;
@@ -245,6 +245,14 @@ impl Runner {
             }
             Output::Reread(jobs) => self.events().reread(jobs),
             Output::ResumeSnapshot => self.events().resume_snapshot(),
+            Output::CheckRecords(check) => {
+                let (_, checks) = self
+                    .topic_channels
+                    .as_ref()
+                    .expect("it is an open Kafka sink");
+                // It fails only if the sink is closing.
+                let _ = checks.send(check);
+            }
             Output::Warning(text) => warn!("{text}"),
         }
     }

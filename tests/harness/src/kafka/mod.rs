@@ -14,6 +14,7 @@ mod server;
 mod shared;
 mod wire;
 
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{self, Command};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -137,6 +138,25 @@ impl Broker {
         let starts = server.starts();
         self.processes[id] = server.start();
         server.wait_started(starts + 1, || self.processes[id].ended().is_some());
+    }
+
+    /// Copies a broker's disk, as a volume snapshot does.
+    pub fn save_disk(&self, id: usize) {
+        self.freeze(id);
+        let mut copy = Command::new("cp");
+        copy.current_dir(&self.servers[id].directory)
+            .args(["-a", "data", "saved"]);
+        assert!(copy.status().expect("cp runs").success());
+        self.thaw(id);
+    }
+
+    /// Restarts a broker with the saved disk.
+    pub fn restore_disk(&mut self, id: usize) {
+        self.kill(id);
+        let directory = &self.servers[id].directory;
+        fs::remove_dir_all(directory.join("data")).expect("removed");
+        fs::rename(directory.join("saved"), directory.join("data")).expect("renamed");
+        self.restart(id);
     }
 
     pub fn freeze(&self, id: usize) {

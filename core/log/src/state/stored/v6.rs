@@ -18,6 +18,7 @@ use crate::state::applied::Applied;
 use crate::state::base::Base;
 use crate::state::catalog::{self, SourceDefinition, SourceUpdate};
 use crate::state::cdc::CdcChange;
+use crate::state::delivery::LastRecord;
 use crate::state::failover_state::{FailoverChange, PolicyUpdate, Server};
 use crate::state::former_streams::FormerStreams;
 use crate::state::safeguards::{Quarantine, SafeguardChange, Safeguards};
@@ -57,6 +58,7 @@ enum Field {
     /// In the order of each sink's topics.
     SinkTopicEnds(BTreeMap<String, Vec<u64>>),
     LastNonempty(Gtid),
+    SinkLastRecords(BTreeMap<String, BTreeMap<(u32, i32), LastRecord>>),
 }
 
 /// What a state and its base have in addition to version 2.
@@ -149,7 +151,8 @@ impl Field {
             | Field::Abandonments(_)
             | Field::UncheckedGtid(_)
             | Field::SinkTopicEnds(_)
-            | Field::LastNonempty(_) => Version(7),
+            | Field::LastNonempty(_)
+            | Field::SinkLastRecords(_) => Version(7),
         }
     }
 
@@ -181,10 +184,14 @@ impl Field {
             BTreeMap::from_iter(deliveries.map(|(sink, one)| (sink.clone(), one.topics.clone())));
         topics.retain(|_, topics| !topics.is_empty());
         let mut ends = BTreeMap::new();
+        let mut last_records = BTreeMap::new();
         for (sink, one) in &applied.catalog.cdc.deliveries {
             let end = |name| one.topic_ends.get(name).copied().unwrap_or(0);
             if !one.topic_ends.is_empty() {
                 ends.insert(sink.clone(), one.topics.keys().map(end).collect());
+            }
+            if !one.last_records.is_empty() {
+                last_records.insert(sink.clone(), one.last_records.clone());
             }
         }
         let snapshot_tables = applied.catalog.cdc.snapshot_tables.clone();
@@ -215,6 +222,7 @@ impl Field {
             unchecked_gtid.map(Field::UncheckedGtid),
             (!ends.is_empty()).then_some(Field::SinkTopicEnds(ends)),
             applied.last_nonempty.map(Field::LastNonempty),
+            (!last_records.is_empty()).then_some(Field::SinkLastRecords(last_records)),
         ];
         let fields: Vec<Field> = fields.into_iter().flatten().collect();
         assert!(
@@ -260,6 +268,11 @@ impl Field {
                         .copied()
                         .zip(all.remove(sink).unwrap_or_default());
                     delivery.topic_ends = ends.filter(|(_, end)| *end > 0).collect();
+                }
+            }
+            Field::SinkLastRecords(mut all) => {
+                for (sink, delivery) in &mut applied.catalog.cdc.deliveries {
+                    delivery.last_records = all.remove(sink).unwrap_or_default();
                 }
             }
             Field::SinkTopics(mut topics) => {

@@ -8,6 +8,7 @@ mod oauth;
 mod positions;
 mod queue;
 mod reader;
+mod record_checks;
 mod session;
 mod topics;
 mod watch;
@@ -25,7 +26,7 @@ use kingbus_platform::config::user_input;
 use kingbus_sink::comparison::{ReadError, TopicRecord};
 use kingbus_sink::needs::Needs;
 use kingbus_sink::worker::{FenceError, Input};
-use kingbus_sink::{Batch, Config, TopicIdentity, TopicState};
+use kingbus_sink::{Batch, Config, RecordCheck, TopicIdentity, TopicState};
 use tokio::sync::{mpsc::Receiver, oneshot, watch::Sender};
 use tokio::time::timeout;
 
@@ -52,15 +53,24 @@ pub(super) struct Kafka {
     connector: Arc<Connector>,
     /// Has at most an abandoned call, and the one that closes the session.
     calls: mpsc::Sender<Call>,
-    topic_states: Option<Receiver<TopicState>>,
+    topic_channels: Option<TopicChannels>,
 }
+
+/// Reports and answers from the brokers, and the checks that those answer. No call holds them up.
+pub(super) type TopicChannels = (Receiver<Input>, mpsc::Sender<RecordCheck>);
 
 impl Kafka {
     pub(super) async fn new(config: Arc<Config>, sink_id: u64) -> Result<Kafka, SinkError> {
         let tokens = TokenSource::new(&config.settings).await?;
         let connector = Arc::new(Connector::new(config, sink_id, tokens));
         let (calls, received) = mpsc::channel::<Call>();
-        let (reports, topic_states) = tokio::sync::mpsc::channel(TOPIC_REPORTS_MAX);
+        let (reports, received_reports) = tokio::sync::mpsc::channel(TOPIC_REPORTS_MAX);
+        let (checks, received_checks) = mpsc::channel();
+        let (shared, answers) = (connector.clone(), reports.clone());
+        thread::Builder::new()
+            .name("kafka-checks".to_owned())
+            .spawn(move || record_checks::serve(shared, &received_checks, &answers))
+            .map_err(SinkError::Thread)?;
         let shared = connector.clone();
         let serve = move || {
             let mut session = Session::new(shared, reports);
@@ -80,12 +90,12 @@ impl Kafka {
         Ok(Kafka {
             connector,
             calls,
-            topic_states: Some(topic_states),
+            topic_channels: Some((received_reports, checks)),
         })
     }
 
-    pub(super) fn take_topic_states(&mut self) -> Option<Receiver<TopicState>> {
-        self.topic_states.take()
+    pub(super) fn take_topic_channels(&mut self) -> Option<TopicChannels> {
+        self.topic_channels.take()
     }
 
     /// Keeps checking these topics, although nothing may be written to them.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use kingbus_sink::comparison::TopicRecord;
 use kingbus_sink::kafka::{ErrorClass, Step, round_len};
-use kingbus_sink::worker::FenceError;
+use kingbus_sink::worker::{FenceError, Input};
 use kingbus_sink::{
     Batch, Failure, Guarantee, Outcome, Partition, Record, TopicIdentity, TopicState,
 };
@@ -36,7 +36,7 @@ pub(super) struct Session {
 }
 
 impl Session {
-    pub(super) fn new(connector: Arc<Connector>, reports: mpsc::Sender<TopicState>) -> Session {
+    pub(super) fn new(connector: Arc<Connector>, reports: mpsc::Sender<Input>) -> Session {
         Session {
             connector,
             producer: None,

@@ -6,7 +6,8 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use kingbus_sink::{Record, TopicRole, TopicState, WATCHED_TOPICS_MAX};
+use kingbus_sink::worker::Input;
+use kingbus_sink::{Record, TopicRole, TopicState, WATCHED_TOPICS_MAX, last_record};
 use tokio::sync::mpsc;
 
 use super::client::{Producer, REQUEST_TIMEOUT};
@@ -17,7 +18,7 @@ const INTERVAL: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(100);
 
 pub(super) struct Watch {
-    reports: mpsc::Sender<TopicState>,
+    reports: mpsc::Sender<Input>,
     /// As they were last reported, without their offsets.
     topics: HashMap<String, TopicState>,
     /// The names, in the order of their next checks.
@@ -26,7 +27,7 @@ pub(super) struct Watch {
 }
 
 impl Watch {
-    pub(super) fn new(reports: mpsc::Sender<TopicState>) -> Watch {
+    pub(super) fn new(reports: mpsc::Sender<Input>) -> Watch {
         Watch {
             reports,
             topics: HashMap::new(),
@@ -46,8 +47,7 @@ impl Watch {
             let state = TopicState {
                 name: name.clone(),
                 table: record.route.table.clone(),
-                identity: None,
-                offsets: BTreeMap::new(),
+                ..TopicState::default()
             };
             self.include(state);
         }
@@ -64,7 +64,7 @@ impl Watch {
 
     /// Reports where these records have been written, even if their transaction fails.
     pub(super) fn report_offsets(&self, producer: &Producer, records: &[Record]) {
-        let mut topics = BTreeMap::<&str, BTreeMap<i32, Range<u64>>>::new();
+        let mut topics = BTreeMap::<&str, BTreeMap<i32, (Range<u64>, &Record)>>::new();
         let mut acknowledged = producer.take_acknowledged();
         acknowledged.retain(|(index, ..)| *index < records.len());
         let is_run = |one: &(usize, i32, u64), next: &(usize, i32, u64)| {
@@ -75,17 +75,22 @@ impl Watch {
             let (index, partition, start) = run[0];
             let end = start + run.len() as u64;
             let partitions = topics.entry(&records[index].route.topic).or_default();
-            let range = partitions.entry(partition).or_insert(start..end);
-            *range = range.start.min(start)..end;
+            let last = &records[run[run.len() - 1].0];
+            let known = partitions.entry(partition).or_insert((start..end, last));
+            *known = (known.0.start.min(start)..end, last);
         }
-        for (name, offsets) in topics {
-            if let Some(known) = self.topics.get(name).filter(|one| one.identity.is_some()) {
-                // It fails only if the sink is closing.
-                let _ = self.reports.blocking_send(TopicState {
-                    offsets,
-                    ..known.clone()
-                });
+        for (name, partitions) in topics {
+            let Some(known) = self.topics.get(name).filter(|one| one.identity.is_some()) else {
+                continue;
+            };
+            let mut state = known.clone();
+            for (partition, (range, last)) in partitions {
+                let last = last_record(range.end - 1, last.id.as_bytes(), &last.value);
+                state.last_records.insert(partition, last);
+                state.offsets.insert(partition, range);
             }
+            // It fails only if the sink is closing.
+            let _ = self.reports.blocking_send(Input::Topic(state));
         }
     }
 
@@ -131,10 +136,10 @@ impl Watch {
             .flatten()
             .map(|(partition, end)| (partition, end..end));
         // It fails only if the sink is closing.
-        let _ = self.reports.blocking_send(TopicState {
+        let _ = self.reports.blocking_send(Input::Topic(TopicState {
             offsets: offsets.collect(),
             ..known.clone()
-        });
+        }));
         has_changed
     }
 }

@@ -1,0 +1,212 @@
+//! Notices lost records whose offsets have been used again, which the end of a partition does not show.
+//!
+//! The sink remembers the last record that it has committed to each partition. It reads that record back
+//! whenever something may have been written without its knowledge: by an earlier epoch, or by a failed batch.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use kingbus_base::fingerprint::Fingerprint;
+use kingbus_base::injected::{Bug, injected};
+use kingbus_log::state::delivery::{Delivery, DeliveryChange, LastRecord};
+use kingbus_schema::Name;
+
+use crate::topic_watch::{TopicState, fingerprint};
+
+/// Records to read back from a topic. The answer has only the lost ones.
+#[derive(Clone, Debug)]
+pub struct RecordCheck {
+    pub topic: String,
+    pub table: Arc<Name>,
+    /// By partition.
+    pub records: BTreeMap<i32, ExpectedRecord>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct ExpectedRecord {
+    pub record: LastRecord,
+    /// The partition's end when the check was due.
+    end: u64,
+}
+
+/// Describes the record at an offset, given its ID and its value.
+pub fn last_record(offset: u64, id: &[u8], value: &[u8]) -> LastRecord {
+    LastRecord {
+        offset,
+        id: Fingerprint::of(&id) as u32,
+        is_tombstone: value.is_empty(),
+    }
+}
+
+impl ExpectedRecord {
+    /// Takes the first record at or after its offset, committed or not. The partition must include that offset.
+    pub fn is_lost(&self, found: Option<LastRecord>) -> bool {
+        match found.filter(|found| found.offset < self.end) {
+            Some(found) if found.offset == self.record.offset => found != self.record,
+            // Compaction may have replaced it by a later one.
+            Some(_) => false,
+            // A transaction marker has its offset, unless it is a tombstone that has expired.
+            None => !self.record.is_tombstone,
+        }
+    }
+}
+
+/// By the fingerprints of the topics' names.
+#[derive(Debug)]
+pub(crate) struct LastRecords {
+    topics: BTreeMap<u32, Topic>,
+    /// Those of the batch in flight, whose transaction may yet fail.
+    acknowledged: Vec<(u32, i32, LastRecord)>,
+    failed_batches: u64,
+    unstored: BTreeMap<(u32, i32), Option<LastRecord>>,
+}
+
+#[derive(Debug, Default)]
+struct Topic {
+    records: BTreeMap<i32, LastRecord>,
+    /// These replace them once no check needs them, so that the next epoch can repeat an unfinished one.
+    newer: BTreeMap<i32, LastRecord>,
+    /// The number of failed batches when the topic was last written to in this epoch.
+    failed_batches: Option<u64>,
+    has_been_seen: bool,
+    is_checking: bool,
+    next_check: Option<RecordCheck>,
+}
+
+impl LastRecords {
+    pub(crate) fn new(stored: &Delivery) -> LastRecords {
+        let mut topics = BTreeMap::<u32, Topic>::new();
+        let records = stored.last_records.iter();
+        for ((name, partition), record) in records.filter(|_| !injected(Bug::TopicEndsIgnored)) {
+            let topic = topics.entry(*name).or_default();
+            topic.records.insert(*partition, *record);
+        }
+        LastRecords {
+            topics,
+            acknowledged: Vec::new(),
+            failed_batches: 0,
+            unstored: BTreeMap::new(),
+        }
+    }
+
+    /// Whether a partition ends before its last record. The sum of the ends may have grown nevertheless.
+    pub(crate) fn is_truncated(&self, state: &TopicState) -> bool {
+        let topic = self.topics.get(&fingerprint(&state.name));
+        state.offsets.iter().any(|(partition, range)| {
+            let record = topic.and_then(|topic| topic.records.get(partition));
+            record.is_some_and(|record| range.start <= record.offset)
+        })
+    }
+
+    /// Returns a check that is due. `ends` are the known ends of the topic's partitions, including `state`'s.
+    pub(crate) fn observe(
+        &mut self,
+        state: &TopicState,
+        ends: &BTreeMap<i32, u64>,
+    ) -> Option<RecordCheck> {
+        let name = fingerprint(&state.name);
+        let written = state.last_records.iter();
+        self.acknowledged
+            .extend(written.map(|(partition, record)| (name, *partition, *record)));
+        let topic = self.topics.entry(name).or_default();
+        let mut is_due =
+            !state.offsets.is_empty() && !std::mem::replace(&mut topic.has_been_seen, true);
+        // A request that has timed out can arrive at any time before this one.
+        if !state.last_records.is_empty() {
+            is_due |=
+                topic.failed_batches.replace(self.failed_batches) != Some(self.failed_batches);
+        }
+        if !is_due || topic.records.is_empty() {
+            return None;
+        }
+        let records = topic.records.iter().filter_map(|(partition, record)| {
+            let start = state.offsets.get(partition).map(|range| &range.start);
+            let end = *start.or(ends.get(partition))?;
+            let record = *record;
+            Some((*partition, ExpectedRecord { record, end }))
+        });
+        let check = RecordCheck {
+            topic: state.name.clone(),
+            table: state.table.clone(),
+            records: records.collect(),
+        };
+        if std::mem::replace(&mut topic.is_checking, true) {
+            topic.next_check = Some(check);
+            return None;
+        }
+        Some(check)
+    }
+
+    /// A batch that has failed may have committed its first records.
+    pub(crate) fn sent(&mut self, has_failed: bool, is_committed: bool) {
+        self.failed_batches += u64::from(has_failed);
+        for (name, partition, record) in std::mem::take(&mut self.acknowledged) {
+            if let Some(topic) = self.topics.get_mut(&name).filter(|_| is_committed) {
+                topic.newer.insert(partition, record);
+                self.adopt_newer(name);
+            }
+        }
+    }
+
+    /// Returns whether the topic has lost records that the sink did not know of, and its next check.
+    pub(crate) fn checked(&mut self, lost: &RecordCheck) -> (bool, Option<RecordCheck>) {
+        let name = fingerprint(&lost.topic);
+        let topic = self.topics.get_mut(&name).expect("it was being checked");
+        let has_lost = (lost.records.iter())
+            .any(|(partition, one)| topic.records.get(partition) == Some(&one.record));
+        if has_lost {
+            self.forget(&lost.topic);
+        }
+        let topic = self.topics.get_mut(&name).expect("it stays");
+        let next = topic.next_check.take();
+        topic.is_checking = next.is_some();
+        self.adopt_newer(name);
+        (has_lost, next)
+    }
+
+    /// After a loss, any of a topic's records may be gone.
+    pub(crate) fn forget(&mut self, topic: &str) {
+        let name = fingerprint(topic);
+        self.acknowledged.retain(|(other, ..)| *other != name);
+        if let Some(topic) = self.topics.get_mut(&name) {
+            let partitions = std::mem::take(&mut topic.records).into_keys();
+            self.unstored
+                .extend(partitions.map(|partition| ((name, partition), None)));
+            topic.newer.clear();
+            topic.next_check = None;
+        }
+    }
+
+    pub(crate) fn take_change(&mut self) -> Option<DeliveryChange> {
+        let records = std::mem::take(&mut self.unstored);
+        (!records.is_empty()).then_some(DeliveryChange::SetLastRecords(records))
+    }
+
+    fn adopt_newer(&mut self, name: u32) {
+        let Some(topic) = self.topics.get_mut(&name).filter(|one| !one.is_checking) else {
+            return;
+        };
+        while let Some((partition, record)) = topic.newer.pop_first() {
+            topic.records.insert(partition, record);
+            self.unstored.insert((name, partition), Some(record));
+        }
+    }
+}
+
+#[test]
+fn record_is_lost_unless_it_is_there_or_may_have_been_compacted() {
+    for (value, found, is_lost) in [
+        ("row", Some((5, "1/1")), false),
+        ("row", Some((5, "9/1")), true),
+        ("row", Some((6, "9/1")), false),
+        ("row", Some((7, "9/1")), true),
+        ("row", None, true),
+        ("", None, false),
+        ("", Some((5, "1/1")), true),
+    ] {
+        let record = last_record(5, b"1/1", value.as_bytes());
+        let found = found.map(|(offset, id)| last_record(offset, id.as_bytes(), b"row"));
+        let expected = ExpectedRecord { record, end: 7 };
+        assert_eq!(expected.is_lost(found), is_lost, "{value:?} {found:?}");
+    }
+}
