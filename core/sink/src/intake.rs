@@ -382,7 +382,8 @@ impl Intake {
         let id = if kind == RecordKind::Read {
             format!("{scn}/read/{:016x}", self.reads.row_hash(&route, &key))
         } else {
-            format!("{scn}/{line}")
+            let (mut first, mut second) = (itoa::Buffer::new(), itoa::Buffer::new());
+            [first.format(scn.0), "/", second.format(line)].concat()
         };
         let headers = self
             .headers

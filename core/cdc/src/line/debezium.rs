@@ -2,11 +2,11 @@
 
 use kingbus_base::sql::identifier;
 use kingbus_rows::row::Row;
-use kingbus_rows::text::put_string;
+use kingbus_rows::text::{put_name, put_number, put_string};
 use kingbus_schema::DdlKind;
 use serde_json::{Value, json};
 
-use super::{Columns, Detail, Lines, Notice, TableDdl, put_times};
+use super::{Columns, Detail, Lines, Notice, TableDdl};
 use crate::connect::schema_change;
 
 /// Debezium's schemas require `source.version`.
@@ -121,4 +121,21 @@ fn table_change(notice: &Notice<'_>, ddl: &TableDdl<'_>) -> Option<Value> {
     };
     let id = format!("{}.{}", json!(notice.database), json!(notice.table));
     Some(json!({ "type": kind, "id": id, "table": table }))
+}
+
+pub(super) fn put_times(out: &mut Vec<u8>, us: u64) {
+    if !(1_000..=u64::MAX / 1_000).contains(&us) {
+        put_number(out, "ts_ms", us / 1_000);
+        put_number(out, "ts_us", us);
+        return put_number(out, "ts_ns", us.saturating_mul(1_000));
+    }
+    let mut buffer = itoa::Buffer::new();
+    let digits = buffer.format(us).as_bytes();
+    put_name(out, "ts_ms");
+    out.extend_from_slice(&digits[..digits.len() - 3]);
+    put_name(out, "ts_us");
+    out.extend_from_slice(digits);
+    put_name(out, "ts_ns");
+    out.extend_from_slice(digits);
+    out.extend_from_slice(b"000");
 }

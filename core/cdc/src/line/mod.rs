@@ -526,7 +526,7 @@ impl Lines {
             put_string(head, "xa", xa);
         }
         if self.format == Format::Debezium {
-            put_times(head, us);
+            debezium::put_times(head, us);
             head.extend_from_slice(br#","transaction":null"#);
             self.source_offset = head.len();
             head.extend_from_slice(br#","source":{"connector":"mysql""#);
@@ -544,7 +544,7 @@ impl Lines {
                 head.push(b'"');
             }
             Format::Debezium => {
-                put_times(head, us);
+                debezium::put_times(head, us);
                 put_string(head, "snapshot", debezium::snapshot_state(self.is_reading));
                 put_number(head, "server_id", of.server_id.into());
                 put_string(head, "file", &self.file);
@@ -571,10 +571,4 @@ fn put_gtid(out: &mut Vec<u8>, gtid: Gtid, last: &mut Option<(Tsid, String)>) {
     let (_, prefix) = last.get_or_insert_with(|| (gtid.tsid, gtid.tsid.prefix()));
     out.extend_from_slice(prefix.as_bytes());
     put_unsigned(out, gtid.gno);
-}
-
-fn put_times(out: &mut Vec<u8>, us: u64) {
-    put_number(out, "ts_ms", us / 1_000);
-    put_number(out, "ts_us", us);
-    put_number(out, "ts_ns", us.saturating_mul(1_000));
 }

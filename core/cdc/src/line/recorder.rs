@@ -109,13 +109,15 @@ impl Recorder {
 
     /// Takes the output, and returns the events before the open line.
     pub(crate) fn drain(&mut self, mut out: Vec<u8>) -> Vec<Event> {
-        if !self.carried.is_empty() {
+        if self.open == Some(0) && !self.carried.is_empty() {
             self.carried.append(&mut out);
-            out = std::mem::take(&mut self.carried);
+            return Vec::new();
         }
+        let mut first = std::mem::take(&mut self.carried);
+        let carried_len = first.len();
         let complete = self.open.unwrap_or(self.events.len());
         if let Some((_, line)) = self.events.get_mut(complete) {
-            self.carried = out.split_off(line.start);
+            self.carried = out.split_off(line.start - carried_len);
             *line = 0..0;
             self.open = Some(0);
         }
@@ -124,7 +126,16 @@ impl Recorder {
         let out = Bytes::from(out);
         let events = self.events.drain(..complete).map(|(mut event, line)| {
             if let Event::Change(change) = &mut event {
-                change.value = out.slice(line);
+                let end = line.end - carried_len;
+                change.value = match line.start.checked_sub(carried_len) {
+                    Some(start) => out.slice(start..end),
+                    // Only the line that was carried over is copied, instead of all that follow it.
+                    None => {
+                        first.extend_from_slice(&out[..end]);
+                        first.shrink_to_fit();
+                        std::mem::take(&mut first).into()
+                    }
+                };
             }
             event
         });

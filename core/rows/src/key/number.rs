@@ -29,7 +29,9 @@ pub(super) fn decimal(text: &str, precision: u32, scale: u32) -> Option<String> 
 }
 
 /// Returns the ways in which a row can show the number. Zero has two.
-pub(super) fn real<N: FromStr + Copy + Into<f64> + Display + LowerExp>(text: &str) -> Vec<String> {
+pub(super) fn real<N: FromStr + Copy + Into<f64> + Display + LowerExp + ryu::Float>(
+    text: &str,
+) -> Vec<String> {
     match text.parse::<N>() {
         Ok(number) if number.into() == 0.0 => vec!["0".to_owned(), "-0".to_owned()],
         Ok(number) if number.into().is_finite() => {

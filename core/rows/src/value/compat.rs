@@ -174,21 +174,23 @@ fn start_of_month(year: i64, month: i64) -> Option<i64> {
 /// Removes a date or time from the end of `out`, and returns its components and its fraction in
 /// microseconds.
 fn take_numbers(out: &mut Vec<u8>, from: usize) -> ([i64; 6], i64) {
-    let number = |digits: &[u8]| {
-        digits
-            .iter()
-            .fold(0, |sum, digit| sum * 10 + i64::from(digit - b'0'))
-    };
-    let mut parts = out[from..out.len() - 1].split(|byte| *byte == b'.');
-    let (whole, fraction) = (
-        parts.next().unwrap_or_default(),
-        parts.next().unwrap_or_default(),
-    );
-    let mut whole = whole
-        .split(|byte| !byte.is_ascii_digit())
-        .filter(|digits| !digits.is_empty());
-    let numbers = [(); 6].map(|()| whole.next().map_or(0, number));
-    let micros = number(fraction) * 10_i64.pow(6 - fraction.len() as u32);
+    let (mut numbers, mut micros) = ([0; 6], 0);
+    let mut rest = &out[from + 1..];
+    rest = rest.strip_prefix(b"-").unwrap_or(rest);
+    for number in &mut numbers {
+        while let [digit @ b'0'..=b'9', later @ ..] = rest {
+            *number = *number * 10 + i64::from(digit - b'0');
+            rest = later;
+        }
+        if let [b'-' | b':' | b' ', later @ ..] = rest {
+            rest = later;
+        }
+    }
+    if let [b'.', fraction @ .., b'"'] = rest {
+        let digits = fraction.iter().map(|digit| i64::from(digit - b'0'));
+        micros =
+            digits.fold(0, |sum, digit| sum * 10 + digit) * 10_i64.pow(6 - fraction.len() as u32);
+    }
     out.truncate(from);
     (numbers, micros)
 }

@@ -28,7 +28,9 @@ use kingbus_schema::charset::Charset;
 
 use self::decimal::put_decimal;
 use self::json::put_json;
-use super::text::{put_base64, put_escaped, put_real, put_signed, put_text, put_unsigned};
+use super::text::{
+    put_base64, put_escaped, put_plain, put_real, put_signed, put_text, put_unsigned,
+};
 use crate::patch::Patches;
 use crate::table_map::{Column, Kind};
 
@@ -156,6 +158,9 @@ pub(crate) fn put_value(out: &mut Vec<u8>, column: &Column, bytes: &[u8]) -> Opt
 
 #[inline]
 fn put_string(out: &mut Vec<u8>, column: &Column, bytes: &[u8]) -> Written {
+    if put_plain_text(out, column, bytes) {
+        return Written::Exact;
+    }
     let Some(text) = column.charset.decode(bytes) else {
         put_base64(out, bytes);
         return if column.charset == Charset::Binary {
@@ -166,6 +171,10 @@ fn put_string(out: &mut Vec<u8>, column: &Column, bytes: &[u8]) -> Written {
     };
     put_text(out, &text);
     Written::Exact
+}
+
+fn put_plain_text(out: &mut Vec<u8>, column: &Column, bytes: &[u8]) -> bool {
+    matches!(column.charset, Charset::Utf8 | Charset::Utf8mb3) && put_plain(out, bytes)
 }
 
 pub(crate) fn sign_extended(bytes: &[u8]) -> i64 {

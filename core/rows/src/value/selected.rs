@@ -4,9 +4,9 @@
 //! validated, because a key can also come from a consumer's position and goes into SQL.
 
 use crate::table_map::{Column, Kind};
-use crate::text::{put_escaped, put_real, put_text, put_unsigned};
-use crate::value::Written;
+use crate::text::{has_any, put_escaped, put_quoted, put_real, put_text, put_unsigned};
 use crate::value::json::put_double;
+use crate::value::{Written, put_plain_text};
 
 /// What precedes the coordinates of a point: SRID 0, little-endian, and the type.
 const POINT_HEADER: [u8; 9] = [0, 0, 0, 0, 1, 1, 0, 0, 0];
@@ -44,6 +44,9 @@ pub(crate) fn put_value(out: &mut Vec<u8>, column: &Column, text: &[u8]) -> Opti
         Kind::Decimal(_) => put_quoted(out, number(text)?),
         Kind::Enum(_) | Kind::Set(_) => {
             let (number, members) = choice(text)?;
+            if put_plain_text(out, column, members) {
+                return Some(Written::Exact);
+            }
             let Some(members) = column.charset.member(members) else {
                 put_unsigned(out, number);
                 return Some(Written::Number);
@@ -57,9 +60,9 @@ pub(crate) fn put_value(out: &mut Vec<u8>, column: &Column, text: &[u8]) -> Opti
             } else {
                 19
             };
-            let is_time = text
-                .iter()
-                .all(|byte| matches!(byte, b'0'..=b':' | b'-' | b'.' | b' '));
+            let is_time = !has_any(text, |byte| {
+                !((b'-'..=b':').contains(&byte) & (byte != b'/') | (byte == b' '))
+            });
             put_quoted(
                 out,
                 Some(text).filter(|_| is_time && (len_min..=26).contains(&text.len()))?,
@@ -94,12 +97,6 @@ fn number(mut text: &[u8]) -> Option<&[u8]> {
     let digits = text.strip_prefix(b"-").unwrap_or(text);
     (!digits.is_empty() && digits.iter().all(|byte| matches!(byte, b'0'..=b'9' | b'.')))
         .then_some(text)
-}
-
-fn put_quoted(out: &mut Vec<u8>, text: &[u8]) {
-    out.push(b'"');
-    out.extend_from_slice(text);
-    out.push(b'"');
 }
 
 /// Removes the spaces from MySQL's JSON text, and respells its doubles.
