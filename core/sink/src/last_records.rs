@@ -39,7 +39,7 @@ pub fn last_record(offset: u64, id: &[u8], value: &[u8]) -> LastRecord {
 }
 
 impl ExpectedRecord {
-    /// Takes the first record at or after its offset, committed or not. The partition must include that offset.
+    /// Takes the first record at or after its offset, committed or not. The partition must have that offset.
     pub fn is_lost(&self, found: Option<LastRecord>) -> bool {
         match found.filter(|found| found.offset < self.end) {
             Some(found) if found.offset == self.record.offset => found != self.record,

@@ -27,8 +27,7 @@ fn slow_lost_records_are_noticed_although_others_have_their_offsets() {
     run(&stage, "sinks resume copy");
     write(&broker, "copy", "(2, 'lost')", "lost");
     sleep(Duration::from_secs(5));
-    let shown = run(&stage, "sinks show copy");
-    assert!(!shown.contains("lost records"), "{shown}");
+    assert!(!stage.node().log().contains("has lost records"));
 
     run(&stage, "sinks pause copy");
     broker.restore_disk(0);
@@ -42,4 +41,5 @@ fn slow_lost_records_are_noticed_although_others_have_their_offsets() {
     run(&stage, "sinks resume copy");
     let node = stage.node();
     node.wait_output(&words("sinks show copy"), "has lost records");
+    assert!(node.log().contains("has lost records"));
 }

@@ -204,7 +204,13 @@ impl Pipeline {
         activity.outputs.extend(check.map(Output::CheckRecords));
         let mut is_stale = false;
         for change in changes {
-            is_stale |= matches!(change, DeliveryChange::Stale { .. });
+            if let DeliveryChange::Stale { tables, .. } = &change {
+                is_stale = true;
+                activity.warn(&format!(
+                    "has found that the topic of {tables} was deleted, has lost records, or has more \
+                     partitions. Reload any consumer that had read lost records"
+                ));
+            }
             lease.add(change);
         }
         if is_stale {
