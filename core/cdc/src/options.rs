@@ -48,6 +48,8 @@ pub struct StreamOptions {
     /// Those of the current history, if `history` is an earlier one.
     pub renames: Renames,
     pub source: SourceTraits,
+    /// Whether the caller answers [checks of the column order](crate::Changes::order_check).
+    pub checks_column_order: bool,
     /// The transactions that are decoded as empty ones.
     pub abandoned: GtidSet,
     /// The consumer's share of the memory budget.

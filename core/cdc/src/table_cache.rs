@@ -11,7 +11,7 @@ use kingbus_rows::image::Cell;
 use kingbus_rows::table_map::{self, Column, MetadataLevel, Table};
 use kingbus_schema::filter::shadow;
 use kingbus_schema::{
-    Cascade, Ddl, Definition, Name, SchemaFollower, Selection, Statement, fold_case,
+    Cascade, ColumnOrder, Ddl, Definition, Name, SchemaFollower, Selection, Statement, fold_case,
 };
 
 use crate::StreamOptions;
@@ -149,6 +149,7 @@ pub(crate) struct Tables {
     pub(crate) style: RecordStyle,
     decimals: Decimals,
     is_scan: bool,
+    checks_column_order: bool,
     /// Whether the stream has to know the cascades from every table, selected or not.
     needs_cascades: bool,
     parsed: u64,
@@ -176,6 +177,7 @@ impl Tables {
             style: RecordStyle::new(options),
             decimals: options.decimals,
             is_scan: options.scan.is_some(),
+            checks_column_order: options.checks_column_order,
             needs_cascades: options.snapshot.is_some() && !options.source.logs_cascades,
             parsed: 0,
             described: BTreeMap::new(),
@@ -276,6 +278,10 @@ impl Tables {
                     }
                     Ok(selected)
                 });
+            let table = table.and_then(|table| {
+                let checked = self.check_order(&table.logged, name, id, number, schema);
+                checked.inspect_err(|_| expires = number).map(|()| table)
+            });
             if needs_definition {
                 schema.request(number, name);
             }
@@ -300,6 +306,29 @@ impl Tables {
         self.described_bytes += size_of::<Described>() + body.len();
         self.described.insert(id, described);
         Ok(name)
+    }
+
+    /// Fails if column rules would rely on names from the history that the source has not confirmed.
+    fn check_order(
+        &self,
+        logged: &Table,
+        name: &Name,
+        id: u64,
+        number: u64,
+        schema: &mut SchemaFollower,
+    ) -> Result<(), TableError> {
+        if !self.checks_column_order
+            || logged.known != MetadataLevel::History
+            || !self.scope.may_exclude_columns(name)
+        {
+            return Ok(());
+        }
+        let (database, table) = name.clone();
+        match schema.orders.judge(name, id, number) {
+            ColumnOrder::Confirmed => Ok(()),
+            ColumnOrder::Moved => Err(TableError::ColumnsMoved { database, table }),
+            ColumnOrder::Unchecked => Err(TableError::OrderUnchecked { database, table }),
+        }
     }
 
     /// Evicts the cache if it is too large. The next statement sends its table maps again.

@@ -28,7 +28,7 @@ pub(crate) struct Coverage {
     /// The transaction after which the last read of this source began.
     pub(crate) read_at: Option<u64>,
     /// The tables that were written most recently, on any source, each with such a transaction.
-    written: Arc<BTreeMap<Name, u64>>,
+    pub(crate) written: Arc<BTreeMap<Name, u64>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

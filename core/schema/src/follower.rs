@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use kingbus_binlog::scn::Scn;
 
-use super::{Definition, History, Name, Statement};
+use super::{Definition, History, Name, Statement, StreamOrders};
 
 /// A consumer applies DDL to its own copy of a history with up to this many databases and tables.
 /// With more, it asks for the node's updated history instead, which all consumers share.
@@ -50,6 +50,7 @@ pub struct SchemaFollower {
     /// The last transaction applied to the history.
     followed: u64,
     revision: u64,
+    pub orders: StreamOrders,
 }
 
 impl SchemaFollower {
@@ -67,6 +68,7 @@ impl SchemaFollower {
             position: 0,
             history,
             revision: 0,
+            orders: StreamOrders::default(),
         }
     }
 
@@ -116,6 +118,10 @@ impl SchemaFollower {
             }
         }
         self.transaction_ended(number);
+    }
+
+    pub fn file_started(&mut self) {
+        self.revision += u64::from(self.orders.forget_ids());
     }
 
     /// Applies DDL to the history, and keeps the earlier definitions.
@@ -232,7 +238,10 @@ impl SchemaFollower {
     }
 
     pub fn has_deferred(&self) -> bool {
-        self.deferred.is_some() || self.is_outdated || self.missing.is_some()
+        self.deferred.is_some()
+            || self.is_outdated
+            || self.missing.is_some()
+            || self.orders.is_waiting()
     }
 
     /// Adopts the node's history if it covers everything read so far. Otherwise any deferred DDL is
@@ -243,6 +252,7 @@ impl SchemaFollower {
         let missing_at = self.missing.take().map(|(number, _)| number);
         let number = ddl_at.or(missing_at).unwrap_or(0).max(self.position);
         self.is_outdated = false;
+        self.orders.resolve(None);
         match (shared.filter(|shared| shared.until >= number), deferred) {
             (Some(shared), _) => {
                 (self.followed, self.replaced_after) = (shared.until, shared.replaced_after);

@@ -16,6 +16,7 @@ mod cascades;
 pub mod charset;
 mod charsets;
 mod column;
+mod column_order;
 mod coverage;
 mod cursor;
 mod cut_members;
@@ -61,6 +62,9 @@ pub use access::is_system_database;
 pub use cascades::Cascade;
 pub use charsets::{fold_case, is_utf8};
 pub use column::{Column, Family};
+pub use column_order::{
+    CheckedOrders, ColumnOrder, OrderAnswer, OrderCheck, OrderStep, StreamOrders,
+};
 pub use ddl::Ddl;
 pub use ddl::Name;
 pub use defaults::ColumnDefault;

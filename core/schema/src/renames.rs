@@ -39,12 +39,18 @@ enum Rename {
     Table {
         old: Name,
     },
-    /// In lower case.
+    /// In lower case. [`MOVE`] has no names.
     Column {
         old: String,
         new: String,
     },
 }
+
+/// Stands for the last unlogged DDL that has moved a table's columns. The released format can store it.
+const MOVE: Rename = Rename::Column {
+    old: String::new(),
+    new: String::new(),
+};
 
 /// The new names of tables by their old ones, in lower case, each with its first transaction.
 pub(crate) type Successors = BTreeMap<Name, Vec<(Name, u64)>>;
@@ -100,6 +106,16 @@ impl Renames {
         }
     }
 
+    /// Records that unlogged DDL has moved a table's columns at some time before transaction `number`.
+    pub(crate) fn note_move(&mut self, number: u64, table: &Name) {
+        self.all.insert_mut((folded(table), MOVE), number);
+    }
+
+    /// Returns the transaction of the last [`note_move`](Self::note_move), or 0.
+    pub(crate) fn last_move(&self, table: &Name) -> u64 {
+        self.all.get(&(folded(table), MOVE)).copied().unwrap_or(0)
+    }
+
     pub fn extend(&mut self, other: &Renames) {
         self.lineage.extend(&other.lineage);
         if self.all.is_empty() || self.shares_renames(other) || self.all == other.all {
@@ -133,6 +149,7 @@ impl Renames {
             for (rename, _) in self.of(&table).filter(|(_, from)| *from <= number) {
                 match rename {
                     Rename::Table { old } => pending.push(old.clone()),
+                    Rename::Column { new, .. } if new.is_empty() => {}
                     Rename::Column { old, new } => names.columns.entry(new).or_default().push(old),
                 }
             }

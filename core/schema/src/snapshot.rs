@@ -144,6 +144,14 @@ impl Snapshot {
         }
     }
 
+    /// Reads only these tables, without listing any. The result cannot be merged into a history.
+    pub fn of_tables(access: Access, names: &BTreeSet<Name>) -> Snapshot {
+        Snapshot {
+            unread: names.iter().cloned().collect(),
+            ..Snapshot::new(access, Scope::Urgent(BTreeSet::new()))
+        }
+    }
+
     /// Returns the statements to send in one packet, or none once all tables are read. The server stops
     /// at an error, and the next call repeats those without a reply.
     pub fn statements(&self) -> Vec<String> {
@@ -171,7 +179,10 @@ impl Snapshot {
     /// Takes the reply to the first statement that has none.
     pub fn take(&mut self, reply: Reply) -> Result<(), SnapshotError> {
         match self.step {
-            Step::Prepare => self.step = reply.map(|_| Step::Databases)?,
+            Step::Prepare if self.unread.is_empty() => {
+                self.step = reply.map(|_| Step::Databases)?
+            }
+            Step::Prepare => self.step = reply.map(|_| Step::Definitions)?,
             Step::Databases => (self.databases, self.step) = (pairs(reply?), Step::Tables),
             Step::Tables => {
                 (self.listed, self.step) = (pairs(reply?), Step::Definitions);

@@ -3,6 +3,7 @@
 mod application;
 mod avro;
 mod brokers;
+mod column_order;
 mod copy;
 mod debezium;
 mod lost_records;

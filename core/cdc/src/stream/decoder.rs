@@ -286,6 +286,7 @@ impl Decoder {
                 }
             }
             kind::ROTATE => {
+                self.schema.file_started();
                 self.lines.file =
                     String::from_utf8_lossy(body.get(8..).unwrap_or_default()).into_owned();
             }

@@ -28,7 +28,7 @@ use kingbus_api::status::Status;
 use kingbus_base::budget::Exhausted;
 use kingbus_binlog::event::Checksum;
 use kingbus_binlog::scn::Scn;
-use kingbus_schema::{History, ReadOutlook};
+use kingbus_schema::{History, Name, OrderAnswer, OrderCheck, ReadOutlook};
 
 use self::decoder::{Decoder, Purpose};
 use self::input::Input;
@@ -207,6 +207,18 @@ impl Changes {
             "the stream is waiting for table definitions from the source; see `kingbus status`";
         let delivered = self.decoder.delivered();
         self.decoder.lines.schema_waiting(out, delivered, text);
+    }
+
+    /// Returns what the node has to check before the stream can apply column rules to its next rows.
+    pub fn order_check(&self) -> Option<OrderCheck> {
+        let (schema, scope) = (&self.decoder.schema, &self.decoder.tables.scope);
+        let has_rules = |name: &Name| scope.wants(name) && scope.may_exclude_columns(name);
+        schema.orders.check(schema.history()?, has_rules)
+    }
+
+    /// Call this before [`share_history`](Self::share_history). Without it, those rows are unreadable.
+    pub fn order_checked(&mut self, answer: OrderAnswer) {
+        self.decoder.schema.orders.resolve(Some(answer));
     }
 
     /// Continues with the node's current history, which all consumers share.

@@ -22,8 +22,7 @@ pub enum Risk {
     /// The destination gets wrong rows or hidden data, or misses rows. A new sink is refused, and so is a
     /// change that adds this risk. A running sink raises an alert.
     Unsafe(String),
-    /// A rare fault, such as DDL that bypasses the binlog, would go unnoticed. The sink is accepted, and
-    /// raises the alert.
+    /// A safeguard depends on the source being reachable. The sink is accepted, and raises the alert.
     Unguarded(String),
     /// The copy is right, or its tables are not reported as live.
     Advice(String),
@@ -101,13 +100,13 @@ pub fn assess(sink @ (config, selection): Subject<'_>, evidence: &Evidence) -> V
     risks
 }
 
-/// Says why the column rules of a sink or a reader token can miss a hidden column on this source.
+/// Says why the column rules of a sink or a reader token cannot rely on the binlog of this source alone.
 pub fn of_row_metadata(selection: &Selection, evidence: &Evidence) -> Option<String> {
     let value = evidence.variables.get("binlog_row_metadata")?;
     (value != "FULL" && selection.has_column_rules()).then(|| {
         format!(
-            "The source has binlog_row_metadata = {value}, so DDL that bypasses the binlog can put a hidden \
-             column under another name. Set it to FULL, as `kingbus source prepare` does."
+            "The source has binlog_row_metadata = {value}, so column rules depend on the source to confirm \
+             the order of columns, and wait while it is down. Set it to FULL, as `kingbus source prepare` does."
         )
     })
 }

@@ -116,6 +116,7 @@ impl Streams {
             .source_traits(node)
             .await
             .map_err(Refusal::unavailable)?;
+        options.checks_column_order = true;
         let schema =
             SchemaSubscriber::new(self.tracker.clone(), node.clone(), options.scan.is_some());
         let history = self

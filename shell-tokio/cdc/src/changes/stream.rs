@@ -321,7 +321,7 @@ impl Stream {
             return self.flush().await;
         };
         let schema = self.streams.node.current_status().await?.schema;
-        let error = schema.and_then(|schema| schema.report.error);
+        let error = (self.schema.order_error()).or(schema.and_then(|schema| schema.report.error));
         self.send(&to, vec![Event::AwaitingSchema(error)]).await
     }
 

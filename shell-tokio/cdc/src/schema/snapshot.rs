@@ -36,7 +36,7 @@ const ROUNDS_MAX: usize = 3;
 pub(crate) enum Requester {
     Operator,
     /// Yields to an operator's concurrent snapshot or removal.
-    Leader,
+    Node,
 }
 
 impl SchemaTracker {
@@ -65,26 +65,9 @@ impl SchemaTracker {
         requester: Requester,
     ) -> Outcome {
         let attempt = async {
-            let source = node.schemas().await?.source;
-            let source =
-                source.ok_or("no source is configured. Run `kingbus source set`".to_owned())?;
-            let options = Options {
-                timeout: STATEMENT_TIMEOUT,
-                multi_statements: true,
-                like: None,
-            };
-            let mut client = SqlClient::connect(&source, &self.keys, &node.host.logins, options)
-                .await
-                .map_err(|failure| failure.text)?;
-            client.allow_large_results();
-            let mut session = Session {
-                tracker: self,
-                node,
-                client,
-                requester,
-            };
+            let mut session = Session::open(self, node, requester).await?;
             let outcome = session.run(read).await;
-            session.client.close().await;
+            session.close().await;
             outcome
         };
         attempt
@@ -94,17 +77,50 @@ impl SchemaTracker {
 }
 
 /// One connection, so that all replies come from the same server.
-struct Session<'a> {
-    tracker: &'a SchemaTracker,
-    node: &'a NodeHandle,
+pub(super) struct Session<'a> {
+    pub(super) tracker: &'a SchemaTracker,
+    pub(super) node: &'a NodeHandle,
     client: SqlClient,
     requester: Requester,
 }
 
-impl Session<'_> {
-    async fn run(&mut self, read: Read) -> Result<Outcome, SnapshotError> {
+impl<'a> Session<'a> {
+    pub(super) async fn open(
+        tracker: &'a SchemaTracker,
+        node: &'a NodeHandle,
+        requester: Requester,
+    ) -> Result<Session<'a>, SnapshotError> {
+        let source = node.schemas().await?.source;
+        let source =
+            source.ok_or("no source is configured. Run `kingbus source set`".to_owned())?;
+        let options = Options {
+            timeout: STATEMENT_TIMEOUT,
+            multi_statements: true,
+            like: None,
+        };
+        let mut client = SqlClient::connect(&source, &tracker.keys, &node.host.logins, options)
+            .await
+            .map_err(|failure| failure.text)?;
+        client.allow_large_results();
+        Ok(Session {
+            tracker,
+            node,
+            client,
+            requester,
+        })
+    }
+
+    pub(super) async fn close(self) {
+        self.client.close().await;
+    }
+
+    pub(super) async fn access(&mut self) -> Result<Access, SnapshotError> {
         let [server, grants] = Access::statements(self.client.flavor());
-        let access = Access::parse([self.query(&server).await?, self.query(&grants).await?])?;
+        Access::parse([self.query(&server).await?, self.query(&grants).await?])
+    }
+
+    async fn run(&mut self, read: Read) -> Result<Outcome, SnapshotError> {
+        let access = self.access().await?;
         if read.unless.as_ref() == Some(&access) {
             return Ok(Outcome::Unchanged);
         }
@@ -114,7 +130,11 @@ impl Session<'_> {
         })
     }
 
-    async fn read(&mut self, access: &Access, mut scope: Scope) -> Result<(), SnapshotError> {
+    pub(super) async fn read(
+        &mut self,
+        access: &Access,
+        mut scope: Scope,
+    ) -> Result<(), SnapshotError> {
         access.check()?;
         if let Scope::Urgent(_) = scope {
             self.round(access, std::mem::replace(&mut scope, Scope::All))
@@ -137,11 +157,17 @@ impl Session<'_> {
         scope: Scope,
     ) -> Result<(Arc<History>, BTreeSet<Name>), SnapshotError> {
         let began = self.begin(access).await?;
-        let mut snapshot = Snapshot::new(access.clone(), scope);
+        let snapshot = self.take(Snapshot::new(access.clone(), scope)).await?;
+        // The binlog must include all DDL that ran during the snapshot.
+        self.await_store().await?;
+        self.store(&snapshot, began).await
+    }
+
+    pub(super) async fn take(&mut self, mut snapshot: Snapshot) -> Result<Snapshot, SnapshotError> {
         loop {
             let statements = snapshot.statements();
             if statements.is_empty() {
-                break;
+                return Ok(snapshot);
             }
             let replies = self
                 .client
@@ -151,9 +177,6 @@ impl Session<'_> {
                 snapshot.take(rows_of(reply))?;
             }
         }
-        // The binlog must include all DDL that ran during the snapshot.
-        self.await_store().await?;
-        self.store(&snapshot, began).await
     }
 
     /// Returns a transaction up to which the source's tables reflect the store.
@@ -172,7 +195,7 @@ impl Session<'_> {
     }
 
     /// Returns the end of the store, once its newest binlog file is from this server.
-    async fn await_generation(&self, access: &Access) -> Result<Scn, SnapshotError> {
+    pub(super) async fn await_generation(&self, access: &Access) -> Result<Scn, SnapshotError> {
         for _ in 0..SETTLE_CHECKS_MAX {
             let (scn, server) = self.node.schemas().await?.end;
             if server == Some(access.server_uuid) {
@@ -184,7 +207,7 @@ impl Session<'_> {
     }
 
     /// Waits until the store has all that the source has committed by now.
-    async fn await_store(&mut self) -> Result<(), SnapshotError> {
+    pub(super) async fn await_store(&mut self) -> Result<(), SnapshotError> {
         let executed = self.executed().await?.position();
         let is_reached =
             |status: &Status| status.serving && status.executed.contains_set(&executed);
@@ -226,7 +249,7 @@ impl Session<'_> {
                 node,
                 &history,
                 &before,
-                (self.requester == Requester::Leader).then_some(replaces),
+                (self.requester == Requester::Node).then_some(replaces),
             )
             .await?;
         Ok((history, again))

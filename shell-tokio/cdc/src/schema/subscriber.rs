@@ -7,9 +7,11 @@ use kingbus_api::refusal::Refusal;
 use kingbus_binlog::scn::Scn;
 use kingbus_cdc::Changes;
 use kingbus_node::io::Event;
-use kingbus_schema::DefinitionWait;
+use kingbus_platform::tasks;
+use kingbus_schema::{DefinitionWait, OrderAnswer, OrderCheck, ReadOutlook, SnapshotError};
 use kingbus_store::node::handle::NodeHandle;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::task::AbortOnDropHandle;
 
 use super::tracker::SchemaTracker;
 
@@ -24,6 +26,9 @@ pub struct SchemaSubscriber {
     seen: u64,
     wait: DefinitionWait,
     started: Instant,
+    /// It has a task of its own, so that a stalled consumer cannot hold up the checks of others.
+    order_check: Option<AbortOnDropHandle<Result<Option<OrderAnswer>, SnapshotError>>>,
+    order_error: Option<String>,
 }
 
 impl SchemaSubscriber {
@@ -39,6 +44,8 @@ impl SchemaSubscriber {
             node,
             wait: DefinitionWait::new(is_scan),
             started: Instant::now(),
+            order_check: None,
+            order_error: None,
         }
     }
 
@@ -54,8 +61,20 @@ impl SchemaSubscriber {
     /// Gives the stream the node's history. Returns false, after a short wait, if the stream needs a
     /// definition that is still to be read. The caller must then call this again before it decodes more.
     pub async fn update(&mut self, changes: &mut Changes) -> Result<bool, Refusal> {
+        let (is_outdated, check) = (self.is_outdated(changes), changes.order_check());
+        let needs_history = check.is_some();
+        if let Some(check) = check {
+            match self.check_order(check).await {
+                Some(answer) => changes.order_checked(answer),
+                None if self.wait.continues(self.now_ms(), ReadOutlook::Pending) => {
+                    return Ok(false);
+                }
+                None => {}
+            }
+            (self.order_check, self.order_error) = (None, None);
+        }
         let node = &*self.node;
-        if !self.is_outdated(changes) {
+        if !is_outdated {
             let outlook = changes.read_outlook(&*node.current_status().await?, false);
             if !self.wait.recheck(self.now_ms(), outlook) {
                 return Ok(true);
@@ -72,7 +91,9 @@ impl SchemaSubscriber {
             .await;
         let history = match history {
             Ok(history) => history,
-            Err(refusal) if changes.awaits_definition(None) => return Err(refusal),
+            Err(refusal) if needs_history || changes.awaits_definition(None) => {
+                return Err(refusal);
+            }
             // The stream applies DDL to its own copy.
             Err(_) => None,
         };
@@ -86,6 +107,28 @@ impl SchemaSubscriber {
         self.wait.end();
         changes.share_history(history);
         Ok(true)
+    }
+
+    /// Starts the check unless it is running, and waits briefly for its answer.
+    async fn check_order(&mut self, check: OrderCheck) -> Option<OrderAnswer> {
+        let (tracker, node) = (self.tracker.clone(), self.node.clone());
+        let running = self.order_check.get_or_insert_with(|| {
+            tasks::child(async move { tracker.check_order(&node, &check).await })
+        });
+        let result = timeout(STATUS_INTERVAL, running).await.ok()?;
+        self.order_check = None;
+        match result.expect("a check is neither cancelled nor panics") {
+            Ok(Some(answer)) => return Some(answer),
+            Ok(None) => self.order_error = None,
+            Err(error) => self.order_error = Some(error.to_string()),
+        }
+        sleep(STATUS_INTERVAL).await;
+        None
+    }
+
+    /// Returns why the source has not confirmed the column order that the stream waits for.
+    pub fn order_error(&self) -> Option<String> {
+        self.order_error.clone()
     }
 
     /// Whether to report now that the stream is stalled.

@@ -176,7 +176,7 @@ impl AutomaticReads<'_> {
         let outcome = tokio::select! {
             biased;
             () = abandoned => return Ok(true),
-            outcome = tracker.read(node, read, Requester::Leader) => outcome,
+            outcome = tracker.read(node, read, Requester::Node) => outcome,
         };
         if let Outcome::Stored(_) = outcome {
             info!("Read table definitions from the source for the schema history.");

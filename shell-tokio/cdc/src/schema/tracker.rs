@@ -23,12 +23,15 @@ use kingbus_store::node::handle::{NODE_UNRESPONSIVE, NodeHandle};
 use tokio::sync::Mutex;
 use tracing::warn;
 
+use super::column_order::OrderChecks;
+
 /// Loads the schema history and keeps it current.
 pub struct SchemaTracker {
     dumps: LocalDumps,
     pub(crate) keys: Keys,
     tracker: Mutex<Tracker>,
     tables: Mutex<EncodedTables>,
+    pub(super) orders: Mutex<OrderChecks>,
     /// Held from fetching the history until its successor is stored.
     pub(crate) writing: Mutex<()>,
     /// The size of the history that this node last tried to store, as a share of the limit.
@@ -45,6 +48,7 @@ impl SchemaTracker {
             stored_percent: AtomicUsize::default(),
             tracker: Mutex::default(),
             tables: Mutex::default(),
+            orders: Mutex::default(),
         }
     }
 

@@ -1,0 +1,404 @@
+//! Checks the order of a table's columns on the source before column rules rely on it.
+//!
+//! A table map without names does not show that unlogged DDL has moved a column past another of its type.
+//! But any DDL gives the table a new ID, as does an eviction from the server's table cache. So rows with a
+//! new ID wait until the source has shown the columns that the history has.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::history::State;
+use super::lineage::folded;
+use super::{Definition, History, Name, Snapshot, SnapshotError, fold_case};
+
+/// A stream that has asked for more tables than this forgets the answers. The node still has them.
+const ANSWERS_MAX: usize = 4_096;
+
+/// How many other tables a check includes, and how many names it examines to find them.
+const OTHERS_MAX: usize = 255;
+const NEIGHBORS_MAX: usize = 4_096;
+
+/// Whether the history's names apply to the columns of a table map.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ColumnOrder {
+    Confirmed,
+    /// Unlogged DDL has moved columns, perhaps before these rows were written.
+    Moved,
+    Unchecked,
+}
+
+/// What a node knows of a table's rows up to transaction `through`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct OrderAnswer {
+    through: u64,
+    /// The order is unknown for the rows before this transaction.
+    known_from: u64,
+}
+
+/// One stream's answers, each with the last table ID that it has confirmed.
+#[derive(Debug, Default)]
+pub struct StreamOrders {
+    answers: BTreeMap<Name, (OrderAnswer, Option<u64>)>,
+    wanted: Option<(Name, u64)>,
+    /// The last question that got no answer, which is not asked again.
+    unanswered: Option<(Name, u64)>,
+}
+
+impl StreamOrders {
+    /// Judges a table map of transaction `number`. If that needs a check, the stream stops for it.
+    pub fn judge(&mut self, name: &Name, id: u64, number: u64) -> ColumnOrder {
+        match self.answers.get_mut(name) {
+            Some((_, confirmed)) if *confirmed == Some(id) => ColumnOrder::Confirmed,
+            Some((answer, _)) if number < answer.known_from => ColumnOrder::Moved,
+            Some((answer, confirmed)) if number <= answer.through => {
+                *confirmed = Some(id);
+                ColumnOrder::Confirmed
+            }
+            Some(_) | None => {
+                let question = Some((name.clone(), number));
+                if question != self.unanswered {
+                    self.wanted = question;
+                }
+                ColumnOrder::Unchecked
+            }
+        }
+    }
+
+    pub(crate) fn is_waiting(&self) -> bool {
+        self.wanted.is_some()
+    }
+
+    /// Returns the check that the stream waits for. It includes other tables for which `has_rules` holds.
+    pub fn check(
+        &self,
+        history: &History,
+        has_rules: impl Fn(&Name) -> bool,
+    ) -> Option<OrderCheck> {
+        let (table, number) = self.wanted.clone()?;
+        let others = history.likely_written(&table, number);
+        let others = others.filter(|name| has_rules(name)).take(OTHERS_MAX);
+        let others = others.cloned().collect();
+        Some(OrderCheck {
+            table,
+            number,
+            others,
+        })
+    }
+
+    /// Ends the wait, with or without an answer.
+    pub fn resolve(&mut self, answer: Option<OrderAnswer>) {
+        match (self.wanted.take(), answer) {
+            (Some((name, _)), Some(answer)) => {
+                if self.answers.len() >= ANSWERS_MAX {
+                    self.answers.clear();
+                }
+                self.answers.insert(name, (answer, None));
+            }
+            (Some(question), None) => self.unanswered = Some(question),
+            (None, _) => {}
+        }
+    }
+
+    /// Call it for each binlog file, because a server reuses table IDs after a restart. Returns whether
+    /// table maps have to be judged again.
+    pub(crate) fn forget_ids(&mut self) -> bool {
+        self.answers.values_mut().for_each(|(_, id)| *id = None);
+        !self.answers.is_empty()
+    }
+}
+
+/// A stream's question about the rows of a table in one transaction.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OrderCheck {
+    table: Name,
+    number: u64,
+    /// Tables that it will probably ask about soon.
+    others: Vec<Name>,
+}
+
+/// What a node does next for an [`OrderCheck`].
+#[derive(Debug, PartialEq, Eq)]
+pub enum OrderStep {
+    Answer(OrderAnswer),
+    /// Read these tables from the source, and [compare](CheckedOrders::compare) them.
+    Read(BTreeSet<Name>),
+    /// The leader is about to read the table.
+    Wait,
+}
+
+/// The transaction up to which a node has checked each table.
+#[derive(Debug, Default)]
+pub struct CheckedOrders {
+    through: BTreeMap<Name, u64>,
+}
+
+impl CheckedOrders {
+    /// Takes the node's current history. Without a source, only the moves that it has recorded count.
+    pub fn step(&self, history: &History, check: &OrderCheck, has_source: bool) -> OrderStep {
+        if history.until < check.number {
+            return OrderStep::Wait;
+        }
+        let checked = |key: &Name| self.through.get(key).copied().unwrap_or(0);
+        let is_unchecked =
+            |key: &Name| history.now(key).known().is_some() && checked(key) < check.number;
+        let names = history.later_keys(&check.table, check.number);
+        let mut answer = OrderAnswer {
+            through: history.until,
+            known_from: (names.iter().map(|name| history.renames.last_move(name)))
+                .fold(0, u64::max),
+        };
+        if !has_source || check.number < answer.known_from {
+            answer.through = if has_source {
+                check.number
+            } else {
+                history.until
+            };
+            return OrderStep::Answer(answer);
+        }
+        if names.iter().any(is_unchecked) {
+            let wanted = names
+                .iter()
+                .chain(&check.others)
+                .filter(|key| is_unchecked(key));
+            return OrderStep::Read(wanted.cloned().collect());
+        }
+        for key in &names {
+            if history.now(key).known().is_some() {
+                answer.through = answer.through.min(checked(key));
+            } else if history.awaits(key, u64::MAX) {
+                return OrderStep::Wait;
+            }
+        }
+        OrderStep::Answer(answer)
+    }
+
+    /// Compares a read of the tables `names`, which began after transaction `began`, with the current
+    /// history. Returns those that differ, which the history has to read again.
+    pub fn compare(
+        &mut self,
+        history: &History,
+        snapshot: &Snapshot,
+        names: &BTreeSet<Name>,
+        began: u64,
+    ) -> BTreeSet<Name> {
+        let (access, mut shown) = (&snapshot.access, history.sibling());
+        shown.read(access.flavor(), access.folds_case, &[], &snapshot.tables);
+        let mut differing = BTreeSet::new();
+        for name in names {
+            let is_visible = access.sees_all() || access.sees_all_of(&name.0);
+            let (tracked, present) = (history.now(name), shown.now(name));
+            match tracked.known().zip(present.known()) {
+                Some((tracked, present)) if column_names(tracked) != column_names(present) => {
+                    differing.insert(name.clone());
+                }
+                _ if is_visible || shown.tables.contains_key(name) => {
+                    self.through.insert(name.clone(), began);
+                }
+                _ => {}
+            }
+        }
+        if self.through.len() > history.tables.size() {
+            self.through
+                .retain(|key, _| history.tables.contains_key(key));
+        }
+        differing
+    }
+
+    /// Says why a check has no answer although the source has replied.
+    pub fn denial(snapshot: &Snapshot, check: &OrderCheck) -> SnapshotError {
+        let (database, table) = &check.table;
+        let remedy = snapshot.access.missing_grant();
+        SnapshotError::Unavailable(format!(
+            "cannot confirm the order of the columns of {database}.{table}{}",
+            remedy.map_or_else(String::new, |grant| format!(". On the source: {grant}"))
+        ))
+    }
+}
+
+impl History {
+    /// Returns the key of a table, and those that it may have been renamed to after transaction `number`.
+    fn later_keys(&self, name: &Name, number: u64) -> Vec<Name> {
+        let key = self.key(name);
+        let mut states = self.tables.get(&key).into_iter().flatten();
+        let is_replaced = self.renames.affect(name)
+            || states.any(|(from, state)| *from > number && *state == State::Absent);
+        if !is_replaced {
+            return vec![key];
+        }
+        let later = self.renames.later_names(name, u64::MAX);
+        let (listed, cased): (Vec<_>, Vec<_>) = later
+            .into_iter()
+            .partition(|name| self.tables.contains_key(name));
+        let mut keys = BTreeSet::from_iter(listed.into_iter().chain([key]));
+        if cased.iter().any(|other| *other != folded(name)) {
+            let all = self.tables.keys();
+            keys.extend(all.filter(|key| cased.contains(&folded(key))).cloned());
+        }
+        Vec::from_iter(keys)
+    }
+
+    /// Returns tables that probably have a new ID after transaction `number`. If the history has forgotten
+    /// the writes of that time, they are those that follow `name`.
+    fn likely_written(&self, name: &Name, number: u64) -> impl Iterator<Item = &Name> {
+        let written = &self.coverage.written;
+        let is_forgotten = written.values().all(|at| *at > number);
+        let neighbors = self.tables.range(self.key(name)..).map(|(key, _)| key);
+        let recent = written.iter().filter(move |(_, at)| **at >= number);
+        let neighbors = neighbors.take(if is_forgotten { NEIGHBORS_MAX } else { 0 });
+        neighbors.chain(recent.map(|(name, _)| name))
+    }
+
+    /// Records the tables in which a read that began after transaction `began` shows columns at other
+    /// positions, unless DDL that was not understood explains that.
+    pub(crate) fn infer_moves(&mut self, shown: &History, began: u64) {
+        for (name, present) in shown.definitions() {
+            let Some(((_, earlier), present)) = self.last_definition(name, u64::MAX).zip(present)
+            else {
+                continue;
+            };
+            if earlier == present || self.changed_at(name) > began || !has_moved(earlier, present) {
+                continue;
+            }
+            let known_from = match (self.tracked(name), self.change(name)) {
+                (State::Known(_), _) => began + 1,
+                (State::Unknown, Some(change)) if !change.is_mismatch => continue,
+                _ => self.unchanged_from(name),
+            };
+            self.renames.note_move(known_from, name);
+        }
+    }
+}
+
+fn column_names(definition: &Definition) -> Vec<String> {
+    let columns = definition.columns.iter();
+    columns.map(|column| fold_case(&column.name)).collect()
+}
+
+fn has_moved(earlier: &Definition, present: &Definition) -> bool {
+    let positions = BTreeMap::from_iter(column_names(present).into_iter().zip(0..));
+    let mut earlier = column_names(earlier).into_iter().zip(0..);
+    earlier.any(|(name, was)| positions.get(&name).is_some_and(|is: &usize| *is != was))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::merge::tests::{ddl, name, read, tracked};
+    use crate::{Scope, snapshot};
+
+    const BEFORE: &str = "id INT, name TEXT, ssn TEXT";
+    const SWAPPED: &str = "id INT, ssn TEXT, name TEXT";
+
+    /// A stream and its node, with a source that shows these tables.
+    struct Node {
+        history: History,
+        checked: CheckedOrders,
+        stream: StreamOrders,
+        source: Vec<(&'static str, &'static str)>,
+        reads: usize,
+    }
+
+    impl Node {
+        fn new() -> Node {
+            Node {
+                history: tracked(&[("t", BEFORE)]),
+                checked: CheckedOrders::default(),
+                stream: StreamOrders::default(),
+                source: vec![("t", BEFORE)],
+                reads: 0,
+            }
+        }
+
+        fn judge(&mut self, id: u64, number: u64) -> ColumnOrder {
+            self.history.until = self.history.until.max(number);
+            self.stream.judge(&name("t"), id, number);
+            while let Some(check) = self.stream.check(&self.history, |_| true) {
+                match self.checked.step(&self.history, &check, true) {
+                    OrderStep::Answer(answer) => self.stream.resolve(Some(answer)),
+                    OrderStep::Wait => self.stream.resolve(None),
+                    OrderStep::Read(names) => {
+                        self.reads += 1;
+                        let shown = snapshot::tests::read("*.*", Scope::All, &self.source);
+                        let began = self.history.until;
+                        if !(self.checked.compare(&self.history, &shown, &names, began)).is_empty()
+                        {
+                            read(&mut self.history, began, &self.source);
+                        }
+                    }
+                }
+            }
+            self.stream.judge(&name("t"), id, number)
+        }
+    }
+
+    #[test]
+    fn only_a_new_id_after_the_last_check_or_a_new_file_causes_a_read() {
+        let mut node = Node::new();
+        node.history.until = 20;
+        for (id, number, reads) in [(1, 11, 1), (2, 20, 1), (2, 30, 1), (3, 31, 2)] {
+            assert_eq!(node.judge(id, number), ColumnOrder::Confirmed);
+            assert_eq!(node.reads, reads);
+        }
+        assert!(node.stream.forget_ids());
+        node.source = vec![("t", SWAPPED)];
+        assert_eq!(node.judge(3, 32), ColumnOrder::Moved);
+    }
+
+    #[test]
+    fn each_unlogged_move_leaves_earlier_rows_in_doubt_for_all_nodes() {
+        let mut node = Node::new();
+        for (id, number, columns) in [(2, 20, SWAPPED), (3, 30, BEFORE)] {
+            node.source = vec![("t", columns)];
+            assert_eq!(node.judge(id, number), ColumnOrder::Moved);
+            assert_eq!(node.judge(id, number + 1), ColumnOrder::Confirmed);
+        }
+        for form in [4, 6] {
+            let mut other = Node::new();
+            other.history = node.history.reloaded(form);
+            assert_eq!(other.judge(3, 30), ColumnOrder::Moved);
+            assert_eq!(other.judge(3, 31), ColumnOrder::Confirmed);
+        }
+    }
+
+    #[test]
+    fn move_is_found_after_a_rename_of_the_table_and_logged_ddl_is_no_move() {
+        for (script, source, expected) in [
+            ("RENAME TABLE t TO U", ("U", SWAPPED), ColumnOrder::Moved),
+            ("RENAME TABLE t TO U", ("U", BEFORE), ColumnOrder::Confirmed),
+            (
+                "ALTER TABLE t MODIFY ssn TEXT AFTER id",
+                ("t", SWAPPED),
+                ColumnOrder::Confirmed,
+            ),
+            ("DROP TABLE t", ("other", BEFORE), ColumnOrder::Confirmed),
+            (
+                "ALTER TABLE t ADD b NOVELTY FIRST",
+                ("t", BEFORE),
+                ColumnOrder::Unchecked,
+            ),
+        ] {
+            let mut node = Node::new();
+            ddl(&mut node.history, 12, script);
+            node.source = vec![source];
+            assert_eq!(node.judge(1, 11), expected, "{script}");
+        }
+    }
+
+    #[test]
+    fn table_that_the_account_cannot_see_stays_unchecked() {
+        let (history, mut checked) = (tracked(&[("t", BEFORE)]), CheckedOrders::default());
+        let check = OrderCheck {
+            table: name("t"),
+            number: 10,
+            others: Vec::new(),
+        };
+        let names = BTreeSet::from([name("t")]);
+        let shown = snapshot::tests::read("`d`.`other`", Scope::All, &[]);
+        assert!(checked.compare(&history, &shown, &names, 10).is_empty());
+        assert_eq!(checked.step(&history, &check, true), OrderStep::Read(names));
+        assert!(
+            CheckedOrders::denial(&shown, &check)
+                .to_string()
+                .contains("GRANT REFERENCES")
+        );
+    }
+}

@@ -1,0 +1,83 @@
+//! Tests column rules on a source that logs no column names, with DDL that bypasses the binlog.
+
+use std::collections::VecDeque;
+
+use kingbus_harness::cdc::Stage;
+use kingbus_harness::matrix::Versions;
+use kingbus_harness::mysqld::Version;
+use kingbus_harness::wait;
+
+use super::webhook::listen;
+use super::{run, wait_delivered, words};
+
+fn moved_column_never_reveals_a_hidden_one(name: &str, version: Version) {
+    let stage = Stage::start(name, 3, Versions::all(version), &[]);
+    let (address, receiver) = listen(VecDeque::new());
+    let received = || receiver.lock().expect("no panic").accepted.clone();
+    let insert = |id: u32| {
+        stage.run(&[&format!(
+            "INSERT INTO shop.users (id, name, ssn) VALUES ({id}, 'name-{id}', 'hidden-{id}')"
+        )]);
+    };
+    stage.run(&[
+        "CREATE DATABASE shop",
+        "CREATE TABLE shop.users (id INT PRIMARY KEY, name VARCHAR(50), ssn VARCHAR(50))",
+    ]);
+    let rule = "--exclude-columns shop.users.ssn";
+    run(
+        &stage,
+        &format!("sinks add s --url http://{address}/ {rule}"),
+    );
+
+    // An eviction and logged DDL also change the table's ID.
+    insert(1);
+    stage.run(&["FLUSH LOCAL TABLES"]);
+    insert(2);
+    stage.run(&["ALTER TABLE shop.users MODIFY name VARCHAR(50) FIRST"]);
+    insert(3);
+    wait::until("the rows arrive", || {
+        received().contains("name-3").then_some(())
+    });
+
+    stage.run(&[
+        "SET sql_log_bin = 0",
+        "ALTER TABLE shop.users MODIFY name VARCHAR(50) AFTER ssn, MODIFY ssn VARCHAR(50) FIRST",
+        "SET sql_log_bin = 1",
+    ]);
+    insert(4);
+    let node = stage.node();
+    node.wait_output(&["sinks", "show", "s"], "has moved columns of shop.users");
+    insert(5);
+    run(&stage, "sinks skip s");
+    wait_delivered(node, "s");
+    node.wait_output(&["sinks", "show", "s"], "stale");
+    let received = received();
+    assert!(received.contains(r#""name":"name-5""#), "{received}");
+    assert!(!received.contains("hidden-"), "{received}");
+
+    for node in &stage.cluster.nodes {
+        let replay = format!("changes --after earliest --until latest --skip-errors {rule}");
+        let lines = wait::until("the node has the last row", || {
+            Some(node.succeeds(&words(&replay))).filter(|lines| lines.contains("name-5"))
+        });
+        assert!(
+            lines.contains("has moved columns") && !lines.contains("hidden-"),
+            "{lines}"
+        );
+    }
+}
+
+#[test]
+fn moved_column_never_reveals_a_hidden_one_with_minimal_metadata() {
+    moved_column_never_reveals_a_hidden_one("column-order", Version::V8_4);
+}
+
+#[test]
+fn slow_moved_column_never_reveals_a_hidden_one_on_mysql_5_7() {
+    moved_column_never_reveals_a_hidden_one("column-order-57", Version::V5_7);
+}
+
+#[test]
+fn slow_moved_column_never_reveals_a_hidden_one_on_mariadb() {
+    moved_column_never_reveals_a_hidden_one("column-order-maria", Version::Maria10_11);
+}
