@@ -3,14 +3,15 @@
 //! The sink remembers the last record that it has committed to each partition. It reads that record back
 //! whenever something may have been written without its knowledge: by an earlier epoch, or by a failed batch.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use kingbus_base::fingerprint::Fingerprint;
 use kingbus_base::injected::{Bug, injected};
-use kingbus_log::state::delivery::{Delivery, DeliveryChange, LastRecord};
+use kingbus_log::state::delivery::{Delivery, DeliveryChange, LAST_RECORDS_MAX, LastRecord};
 use kingbus_schema::Name;
 
+use crate::position_record::UnstoredRecords;
 use crate::topic_watch::{TopicState, fingerprint};
 
 /// Records to read back from a topic. The answer has only the lost ones.
@@ -43,9 +44,10 @@ impl ExpectedRecord {
     pub fn is_lost(&self, found: Option<LastRecord>) -> bool {
         match found.filter(|found| found.offset < self.end) {
             Some(found) if found.offset == self.record.offset => found != self.record,
-            // Compaction may have replaced it by a later one.
-            Some(_) => false,
-            // A transaction marker has its offset, unless it is a tombstone that has expired.
+            // A transaction marker may have its offset. Compaction after an unclean stop looks the same, and
+            // costs a repair.
+            Some(_) => true,
+            // The same, unless it is a tombstone that has expired.
             None => !self.record.is_tombstone,
         }
     }
@@ -59,6 +61,8 @@ pub(crate) struct LastRecords {
     acknowledged: Vec<(u32, i32, LastRecord)>,
     failed_batches: u64,
     unstored: BTreeMap<(u32, i32), Option<LastRecord>>,
+    /// The committed ones, until [`recent`](Self::recent) finds them in the log.
+    recent: BTreeMap<(u32, i32), LastRecord>,
 }
 
 #[derive(Debug, Default)]
@@ -68,7 +72,8 @@ struct Topic {
     newer: BTreeMap<i32, LastRecord>,
     /// The number of failed batches when the topic was last written to in this epoch.
     failed_batches: Option<u64>,
-    has_been_seen: bool,
+    /// The partitions whose end this epoch has seen. One without a leader shows it later than the others.
+    seen: BTreeSet<i32>,
     is_checking: bool,
     next_check: Option<RecordCheck>,
 }
@@ -86,6 +91,7 @@ impl LastRecords {
             acknowledged: Vec::new(),
             failed_batches: 0,
             unstored: BTreeMap::new(),
+            recent: BTreeMap::new(),
         }
     }
 
@@ -109,8 +115,10 @@ impl LastRecords {
         self.acknowledged
             .extend(written.map(|(partition, record)| (name, *partition, *record)));
         let topic = self.topics.entry(name).or_default();
-        let mut is_due =
-            !state.offsets.is_empty() && !std::mem::replace(&mut topic.has_been_seen, true);
+        let mut is_due = false;
+        for partition in state.offsets.keys() {
+            is_due |= topic.seen.insert(*partition) && topic.records.contains_key(partition);
+        }
         // A request that has timed out can arrive at any time before this one.
         if !state.last_records.is_empty() {
             is_due |=
@@ -143,6 +151,7 @@ impl LastRecords {
         for (name, partition, record) in std::mem::take(&mut self.acknowledged) {
             if let Some(topic) = self.topics.get_mut(&name).filter(|_| is_committed) {
                 topic.newer.insert(partition, record);
+                self.recent.insert((name, partition), record);
                 self.adopt_newer(name);
             }
         }
@@ -168,6 +177,7 @@ impl LastRecords {
     pub(crate) fn forget(&mut self, topic: &str) {
         let name = fingerprint(topic);
         self.acknowledged.retain(|(other, ..)| *other != name);
+        self.recent.retain(|(other, _), _| *other != name);
         if let Some(topic) = self.topics.get_mut(&name) {
             let partitions = std::mem::take(&mut topic.records).into_keys();
             self.unstored
@@ -175,6 +185,17 @@ impl LastRecords {
             topic.newer.clear();
             topic.next_check = None;
         }
+    }
+
+    /// Returns the committed records that the log has room for, but does not have yet.
+    pub(crate) fn recent(&mut self, stored: &Delivery) -> UnstoredRecords {
+        let has_room = stored.last_records.len() < LAST_RECORDS_MAX;
+        self.recent
+            .retain(|key, record| match stored.last_records.get(key) {
+                Some(known) => known != record,
+                None => has_room && stored.topics.contains_key(&key.0),
+            });
+        self.recent.clone().into_iter().collect()
     }
 
     pub(crate) fn take_change(&mut self) -> Option<DeliveryChange> {
@@ -194,11 +215,11 @@ impl LastRecords {
 }
 
 #[test]
-fn record_is_lost_unless_it_is_there_or_may_have_been_compacted() {
+fn record_is_lost_unless_it_is_there_or_is_an_expired_tombstone() {
     for (value, found, is_lost) in [
         ("row", Some((5, "1/1")), false),
         ("row", Some((5, "9/1")), true),
-        ("row", Some((6, "9/1")), false),
+        ("row", Some((6, "9/1")), true),
         ("row", Some((7, "9/1")), true),
         ("row", None, true),
         ("", None, false),

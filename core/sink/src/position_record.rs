@@ -10,11 +10,12 @@ use chacha20poly1305::aead::Aead as _;
 use chacha20poly1305::{KeyInit as _, XChaCha20Poly1305, XNonce};
 use hmac::Hmac;
 use kingbus_api::stream_position::StreamPosition;
-use kingbus_log::state::delivery::{CommitId, DeliveryChange};
+use kingbus_log::state::delivery::{CommitId, DeliveryChange, LAST_RECORDS_MAX, LastRecord};
 use serde::{Deserialize, Serialize};
 use sha2::Sha256;
 
 use crate::lease::Acknowledged;
+use crate::topic_watch::{TopicState, fingerprint};
 use crate::worker::Assignment;
 
 const NONCE_BYTES: usize = 24;
@@ -29,7 +30,14 @@ struct PositionRecord {
     is_encrypted: bool,
     /// Only those of this transaction. It does not start until all earlier ones are stored.
     changes: Vec<DeliveryChange>,
+    /// The last record in each partition, unless it is stored. The next epoch skips these records, so it has
+    /// to notice if Kafka has lost them. `None` before cluster version 7.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    last_records: Option<UnstoredRecords>,
 }
+
+/// By the fingerprint of the topic's name, and the partition.
+pub(crate) type UnstoredRecords = Vec<((u32, i32), LastRecord)>;
 
 pub(crate) enum Recovery {
     /// Nothing has committed after the known transaction.
@@ -39,7 +47,12 @@ pub(crate) enum Recovery {
     Lost(Option<StreamPosition>),
 }
 
-pub(crate) fn encode(commit: CommitId, reached: Acknowledged, mask_key: Option<&str>) -> Bytes {
+pub(crate) fn encode(
+    commit: CommitId,
+    reached: Acknowledged,
+    last_records: Option<UnstoredRecords>,
+    mask_key: Option<&str>,
+) -> Bytes {
     let position = reached.position.to_string();
     let key = mask_key.filter(|_| reached.position.progress.is_some());
     let record = PositionRecord {
@@ -47,8 +60,23 @@ pub(crate) fn encode(commit: CommitId, reached: Acknowledged, mask_key: Option<&
         position: key.map(|key| encrypt(key, &position)).unwrap_or(position),
         is_encrypted: key.is_some(),
         changes: reached.changes,
+        last_records,
     };
-    serde_json::to_vec(&record).expect("it has no maps").into()
+    record.to_bytes()
+}
+
+/// Completes a batch's position record, once the brokers have said where its other records are.
+pub fn with_last_records(position_record: &[u8], written: &[TopicState]) -> Bytes {
+    let mut record: PositionRecord =
+        serde_json::from_slice(position_record).expect("the sink wrote it");
+    if let Some(all) = &mut record.last_records {
+        for state in written {
+            let (name, records) = (fingerprint(&state.name), state.last_records.iter());
+            all.extend(records.map(|(partition, last)| ((name, *partition), *last)));
+        }
+        all.drain(..all.len().saturating_sub(LAST_RECORDS_MAX));
+    }
+    record.to_bytes()
 }
 
 /// Compares the last committed record with the last transaction that is known to have committed.
@@ -76,6 +104,10 @@ pub(crate) fn recover(
 }
 
 impl PositionRecord {
+    fn to_bytes(&self) -> Bytes {
+        serde_json::to_vec(self).expect("it has no maps").into()
+    }
+
     fn position(&self, mask_key: Option<&str>) -> Option<StreamPosition> {
         if self.is_encrypted {
             return StreamPosition::of_stream(&decrypt(mask_key?, &self.position)?);
@@ -88,6 +120,10 @@ impl PositionRecord {
             return Recovery::Lost(None);
         };
         let mut changes = self.changes;
+        if let Some(records) = self.last_records.filter(|all| !all.is_empty()) {
+            let records = records.into_iter().map(|(key, last)| (key, Some(last)));
+            changes.push(DeliveryChange::SetLastRecords(records.collect()));
+        }
         let in_doubt = stored.delivery.in_doubt;
         if in_doubt.is_some_and(|in_doubt| in_doubt.is_renumbered) {
             position.lines = 0;

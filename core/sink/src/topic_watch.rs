@@ -17,6 +17,7 @@ use kingbus_schema::{History, Name};
 
 use crate::Config;
 use crate::last_records::{LastRecords, RecordCheck};
+use crate::position_record::UnstoredRecords;
 use crate::worker::Assignment;
 
 /// An epoch watches this many topics, including those that the log has no room for.
@@ -178,6 +179,16 @@ impl TopicWatch {
     ) -> Option<DeliveryChange> {
         self.last_records.sent(has_failed, is_committed);
         self.take_last_records(version)
+    }
+
+    /// Returns the last committed records that the log does not have yet, if it can store them.
+    pub(crate) fn unstored_records(
+        &mut self,
+        stored: &Assignment,
+        version: Version,
+    ) -> Option<UnstoredRecords> {
+        let is_storable = DeliveryChange::SetLastRecords(BTreeMap::new()).version() <= version;
+        is_storable.then(|| self.last_records.recent(&stored.delivery))
     }
 
     fn take_last_records(&mut self, version: Version) -> Option<DeliveryChange> {

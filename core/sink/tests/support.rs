@@ -157,7 +157,9 @@ impl Node {
                     Input::Disconnected((0, Failure::NeedsKey(topic.to_owned())))
                 }
                 Output::Send(batch) => {
+                    let mut written = Vec::new();
                     if let Some((state, fails)) = self.next_report.take() {
+                        written.push(state.clone());
                         self.worker.step(Input::Topic(state), self.now_ms);
                         if fails {
                             let failure = Failure::transient("no reply".to_owned());
@@ -169,7 +171,8 @@ impl Node {
                     if batch.is_transaction {
                         let ids = Vec::from_iter(batch.records.iter().map(|record| &*record.id));
                         self.transactions.push(ids.join(" "));
-                        self.position_record = batch.position_record;
+                        self.position_record = (batch.position_record)
+                            .map(|record| kingbus_sink::with_last_records(&record, &written));
                     }
                     self.delivered.extend(batch.records);
                     Input::Sent(Ok(()))

@@ -138,6 +138,33 @@ fn growth_of_one_partition_does_not_hide_the_loss_in_another() {
 }
 
 #[test]
+fn exactly_once_sink_notices_the_loss_of_records_that_only_its_position_record_knew() {
+    for (end, is_lost) in [(2, true), (3, false)] {
+        let mut node = Node::new(json!({ "kafka": "k", "delivery": "exactly-once" }));
+        start(&mut node);
+        write(&mut node, 1, 0, false);
+        // The second of these goes to another partition, and the node dies before it renews its lease.
+        for (scn, partition, offset) in [(2, 0, 2), (3, 1, 0)] {
+            let written = TopicState {
+                last_records: [(partition, last_record(offset, b"id", b"row"))].into(),
+                ..state(&[(partition, offset..offset + 1)])
+            };
+            node.next_report = Some((written, false));
+            node.step(Input::Events(vec![
+                Event::Change(row(ChangeKind::Upsert, scn, "1")),
+                boundary(scn),
+            ]));
+            node.wait(100);
+        }
+        assert_eq!(node.transactions.len(), 3);
+        assert_eq!(node.log.stored().position.scn.number(), 1);
+        start(&mut node);
+        report(&mut node, &[(0, end..end), (1, 1..1)]);
+        assert_eq!(stale(&node) == ["d.t topic-changed"], is_lost);
+    }
+}
+
+#[test]
 fn exactly_once_sink_advises_the_position_that_kafka_still_has() {
     let mut node = Node::new(json!({ "kafka": "k", "delivery": "exactly-once" }));
     let insert = |scn| {

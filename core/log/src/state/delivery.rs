@@ -15,7 +15,7 @@ pub const SEQUENCE_STEP: u64 = 1_000_000;
 /// A sink notices changes to this many topics.
 pub const TOPICS_MAX: usize = 1_000;
 /// It stores its last record in this many partitions.
-const LAST_RECORDS_MAX: usize = 1_000;
+pub const LAST_RECORDS_MAX: usize = 1_000;
 const SKIPPED_MAX: usize = 128;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

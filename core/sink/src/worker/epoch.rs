@@ -167,7 +167,7 @@ impl Epoch {
         match &mut self.phase {
             Phase::Open(pipeline) if self.end.is_none() => {
                 pipeline.report_status(&self.claimed, facts, now_ms);
-                pipeline.send(&mut self.lease, now_ms, activity);
+                pipeline.send(&self.claimed, facts, &mut self.lease, now_ms, activity);
                 pipeline.repair(&self.claimed, facts, repairs, now_ms, activity);
                 let has_records = pipeline.has_records(now_ms);
                 self.renew(has_records, now_ms, activity);

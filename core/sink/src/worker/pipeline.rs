@@ -287,7 +287,14 @@ impl Pipeline {
         Ok(())
     }
 
-    pub(super) fn send(&mut self, lease: &mut Lease, now_ms: u64, activity: &mut Activity) {
+    pub(super) fn send(
+        &mut self,
+        stored: &Assignment,
+        facts: &Facts,
+        lease: &mut Lease,
+        now_ms: u64,
+        activity: &mut Activity,
+    ) {
         if lease.is_sending() {
             return;
         }
@@ -320,7 +327,12 @@ impl Pipeline {
             for advance in self.queue.batch_advances() {
                 reached.advance(advance.clone());
             }
-            batch.position_record = Some(self.producer.position_record(reached, &self.config));
+            let last_records = self.topics.unstored_records(stored, facts.version);
+            batch.position_record = Some(self.producer.position_record(
+                reached,
+                last_records,
+                &self.config,
+            ));
         }
         activity.outputs.push_back(Output::Send(batch));
     }

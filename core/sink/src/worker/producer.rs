@@ -15,7 +15,7 @@ use tracing::debug;
 use super::activity::{Activity, shortened};
 use super::{Assignment, End, FenceError, Output};
 use crate::lease::{Acknowledged, Lease};
-use crate::position_record::{self, Recovery};
+use crate::position_record::{self, Recovery, UnstoredRecords};
 use crate::{Config, Guarantee};
 
 const BACKOFF: Backoff = Backoff::new(250, 5_000);
@@ -190,9 +190,14 @@ impl Producer {
     }
 
     /// Returns the record for the next transaction.
-    pub(super) fn position_record(&self, reached: Acknowledged, config: &Config) -> Bytes {
+    pub(super) fn position_record(
+        &self,
+        reached: Acknowledged,
+        last_records: Option<UnstoredRecords>,
+        config: &Config,
+    ) -> Bytes {
         let key = config.settings.mask_key.as_deref();
-        position_record::encode(self.next_commit(), reached, key)
+        position_record::encode(self.next_commit(), reached, last_records, key)
     }
 
     pub(super) fn committed(&mut self, lease: &mut Lease) {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use kingbus_api::stream_position::StreamPosition;
 use kingbus_base::types::Index;
 use kingbus_sink::worker::{FenceError, Input};
-use kingbus_sink::{Batch, Failure};
+use kingbus_sink::{Batch, Failure, with_last_records};
 
 use super::Sinks;
 use super::runner::{Call, later, reply, reply_with_offsets, timed_out};
@@ -123,7 +123,7 @@ impl Sinks {
         for (batch, epoch) in committed.unwrap_or_default() {
             epochs_commit_in_order(self.kafka.epoch, epoch)?;
             self.kafka.epoch = epoch;
-            offsets.extend(self.consume(env, &batch));
+            let written = self.consume(env, &batch);
             if let Some(record) = batch.position_record {
                 let outside = self.outside.as_ref().expect("there is a sink");
                 self.check.check_position(
@@ -133,8 +133,11 @@ impl Sinks {
                 )?;
                 self.once.committed(epoch, &batch.records)?;
                 let count = outside.destination.batch_count();
-                self.kafka.position_records.push((count, record));
+                self.kafka
+                    .position_records
+                    .push((count, with_last_records(&record, &written)));
             }
+            offsets.extend(written);
         }
         let result = if is_acknowledged {
             Input::Sent(Ok(()))

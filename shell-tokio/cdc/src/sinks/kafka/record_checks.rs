@@ -12,7 +12,7 @@ use rdkafka::error::{KafkaError, RDKafkaErrorCode as Code};
 use rdkafka::message::Headers as _;
 use rdkafka::{Message as _, Offset, TopicPartitionList};
 use tokio::sync::mpsc::Sender;
-use tracing::debug;
+use tracing::warn;
 
 use super::client::{Callbacks, Connector, Isolation, REQUEST_TIMEOUT, STEP};
 use super::error::Error;
@@ -22,6 +22,7 @@ use super::queue::ID_HEADER;
 /// The consumer is closed after this long without a check.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
 struct Checker {
@@ -40,6 +41,7 @@ pub(super) fn serve(
         consumer: None,
     };
     let mut failed = VecDeque::new();
+    let mut failing_since = None;
     loop {
         let timeout = if failed.is_empty() {
             IDLE_TIMEOUT
@@ -57,13 +59,17 @@ pub(super) fn serve(
         };
         match checker.find_lost(&check) {
             Ok(records) => {
+                failing_since.take_if(|_| failed.is_empty());
                 let answer = Input::RecordsChecked(RecordCheck { records, ..check });
                 // It fails only if the sink is closing.
                 let _ = answers.blocking_send(answer);
             }
             Err(error) if error.code == Code::Interrupted => return,
             Err(error) => {
-                debug!(topic = check.topic, %error, "cannot read the last records back, retrying");
+                if failing_since.get_or_insert_with(Instant::now).elapsed() >= WARNING_INTERVAL {
+                    warn!(topic = check.topic, %error, "cannot check for lost records, retrying");
+                    failing_since = None;
+                }
                 // The library would keep asking a dead broker.
                 checker.consumer = None;
                 failed.push_back(check);

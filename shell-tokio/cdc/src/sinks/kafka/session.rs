@@ -10,6 +10,7 @@ use kingbus_sink::kafka::{ErrorClass, Step, round_len};
 use kingbus_sink::worker::{FenceError, Input};
 use kingbus_sink::{
     Batch, Failure, Guarantee, Outcome, Partition, Record, TopicIdentity, TopicState,
+    with_last_records,
 };
 use tokio::sync::mpsc;
 
@@ -177,6 +178,7 @@ impl Session {
 fn deliver(producer: &Producer, watch: &Watch, records: &[Record], batch: &Batch) -> Outcome {
     // A failure must not leave records in flight, which could arrive after their retries.
     let partitions = count_partitions(producer, records).map_err(transient)?;
+    let mut written = Vec::new();
     for step in batch.steps() {
         match step {
             Step::Begin => producer.begin().map_err(transient)?,
@@ -184,13 +186,14 @@ fn deliver(producer: &Producer, watch: &Watch, records: &[Record], batch: &Batch
             Step::CheckTopics => check_topics(producer, records)?,
             Step::Flush => {
                 let failed = producer.flush().map_err(transient)?;
-                watch.report_offsets(producer, records);
+                written = watch.report_offsets(producer, records);
                 if let Some(failed) = failed {
                     let failure = explain(producer, records, &failed).into_failure();
                     return Err(failed.outcome(batch, failure));
                 }
             }
             Step::WritePosition(value) => {
+                let value = with_last_records(&value, &written);
                 positions::write(producer, &producer.connector().transactional_id, value)
                     .map_err(|error| transient(positions::topic(producer).explain(error)))?;
             }

@@ -63,7 +63,11 @@ impl Watch {
     }
 
     /// Reports where these records have been written, even if their transaction fails.
-    pub(super) fn report_offsets(&self, producer: &Producer, records: &[Record]) {
+    pub(super) fn report_offsets(
+        &self,
+        producer: &Producer,
+        records: &[Record],
+    ) -> Vec<TopicState> {
         let mut topics = BTreeMap::<&str, BTreeMap<i32, (Range<u64>, &Record)>>::new();
         let mut acknowledged = producer.take_acknowledged();
         acknowledged.retain(|(index, ..)| *index < records.len());
@@ -79,6 +83,7 @@ impl Watch {
             let known = partitions.entry(partition).or_insert((start..end, last));
             *known = (known.0.start.min(start)..end, last);
         }
+        let mut states = Vec::new();
         for (name, partitions) in topics {
             let Some(known) = self.topics.get(name).filter(|one| one.identity.is_some()) else {
                 continue;
@@ -90,8 +95,10 @@ impl Watch {
                 state.offsets.insert(partition, range);
             }
             // It fails only if the sink is closing.
-            let _ = self.reports.blocking_send(Input::Topic(state));
+            let _ = self.reports.blocking_send(Input::Topic(state.clone()));
+            states.push(state);
         }
+        states
     }
 
     pub(super) fn partitions(&self, name: &str) -> Option<u32> {
