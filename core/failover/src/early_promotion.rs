@@ -81,9 +81,9 @@ impl<'a> Topology<'a> {
         let missed = self.promoted_without(server)?;
         if self.view.is_source(server) {
             return Some(format!(
-                "was promoted with an empty transaction in place of {}, and perhaps of earlier ones. If \
-                 they changed none of your rows, confirm that with `kingbus source set --host {server} \
-                 --force`.",
+                "was promoted with an empty transaction or an entry in gtid_purged in place of {}, and \
+                 perhaps of earlier ones. If they changed none of your rows, confirm that with `kingbus \
+                 source set --host {server} --force`.",
                 gtids(&missed)
             ));
         }

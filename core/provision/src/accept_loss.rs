@@ -25,6 +25,8 @@ pub struct Loss {
     missing: GtidSet,
     /// Those that it has got since its promotion, perhaps as empty transactions.
     doubtful: GtidSet,
+    /// Those that it has only because they were added to `gtid_purged`.
+    skipped: GtidSet,
     /// The stored ones of the same origins that it has in its binlog. The last of them may be empty too.
     earlier: GtidSet,
     /// What an earlier run has abandoned.
@@ -51,6 +53,15 @@ impl Loss {
         }
         let mut doubtful = promoted_without.intersection(&seen.executed);
         doubtful.union(&seen.executed.applied_of(&cluster.abandoned));
+        let mut skipped = GtidSet::new();
+        for (tsid, first, last) in seen.executed.skipped(&seen.purged).ranges() {
+            let mut range = GtidSet::new();
+            range.add_range(tsid, first, last);
+            if range.intersects(&doubtful) {
+                skipped.union(&range.intersection(&cluster.stored));
+            }
+        }
+        doubtful.subtract(&skipped);
         if seen.purged.intersects(&doubtful) {
             return Err(unreadable(server, &doubtful));
         }
@@ -66,6 +77,7 @@ impl Loss {
             server: server.clone(),
             missing,
             doubtful,
+            skipped,
             earlier,
             executed: seen.executed,
             abandoned: cluster.abandoned,
@@ -83,9 +95,9 @@ impl Loss {
             let salvage = read_back(world, &self.server, wanted)?;
             read(world, &salvage)
         };
-        let mut empty = GtidSet::new();
+        let mut empty = self.skipped.clone();
         if !self.doubtful.is_empty() {
-            empty = read(self.doubtful.clone())?;
+            empty.union(&read(self.doubtful.clone())?);
         }
         let mut finished = None;
         for (tsid, first, mut last) in Vec::from_iter(self.earlier.ranges()).into_iter().rev() {
@@ -151,6 +163,10 @@ pub fn refuse_empty<W: World, E: From<Error>>(
         return Ok(());
     }
     let seen = on(world, server).observe().map_err(Error::from)?;
+    let skipped = promoted_without.intersection(&seen.executed.skipped(&seen.purged));
+    if !skipped.is_empty() {
+        return Err(Problem::HasEmpty(gtids(&skipped)).of(server).into());
+    }
     let logged = promoted_without
         .intersection(&seen.executed)
         .minus(&seen.purged);

@@ -418,6 +418,36 @@ fn slow_empty_transactions_from_a_third_server_are_recognized() {
 }
 
 #[test]
+fn slow_gtids_in_gtid_purged_are_recognized_after_a_transaction_of_another_origin() {
+    const OTHER: &str = "aaaaaaaa-aaaa-aaaa-aaaa-aaaaaaaaaaaa:1";
+    for is_purged in [false, true] {
+        let (mut set, operator, proxy) = beside_a_tool("accept-loss-purged", Version::V8_4);
+        let missing = write_unreplicated(&set, &proxy);
+        commit_by_hand(&set.servers[0], OTHER);
+        set.cluster.wait_executed(&set.servers[0].executed());
+        if is_purged {
+            set.servers[1].run(&[&format!("SET GLOBAL gtid_purged = '+{missing}'")]);
+        } else {
+            commit_by_hand(&set.servers[1], &missing);
+        }
+        commit_by_hand(&set.servers[1], OTHER);
+        kill_source(&mut set);
+        promote(&set.servers[1]);
+        set.servers[1].run(&["INSERT INTO shop.items VALUES (4, 'oats')"]);
+        set.wait_source(1);
+        set.wait_alert("promoted-too-early", "empty transaction");
+        let accept = format!("source accept-loss {} --yes --json", set.address(1));
+        assert_eq!(
+            operator.run(&accept).expect(0, "").json()["abandoned"],
+            missing
+        );
+        set.wait_cleared(&["promoted-too-early", "source-differs"]);
+        let changes = operator.run("changes --after earliest --until latest");
+        assert!(!changes.expect(0, "oats").output.contains("milk"));
+    }
+}
+
+#[test]
 fn slow_empty_transactions_at_the_sources_address_need_a_decision() {
     for is_harmless in [false, true] {
         let layout = Layout {

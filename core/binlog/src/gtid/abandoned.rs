@@ -59,6 +59,23 @@ impl GtidSet {
         });
         pairs.filter(|gtid| !self.contains(gtid))
     }
+
+    /// Takes a server's `gtid_executed` and `gtid_purged`, and returns what was added to the latter by hand.
+    /// A purge takes the oldest transactions, so none of them follows one that is still in the binlog.
+    pub fn skipped(&self, purged: &GtidSet) -> GtidSet {
+        let (logged, mut skipped) = (self.minus(purged), GtidSet::new());
+        for (tsid, first, last) in purged.ranges() {
+            if first > 1
+                && logged.contains(&Gtid {
+                    tsid,
+                    gno: first - 1,
+                })
+            {
+                skipped.add_range(tsid, first, last);
+            }
+        }
+        skipped
+    }
 }
 
 #[cfg(test)]
@@ -80,6 +97,12 @@ mod tests {
         let executed = set("S:1-5,M:4:tag:2");
         assert_eq!(executed.emptied(), set("S:4"));
         assert_eq!(executed.applied_of(&abandoned), set("S:5"));
+    }
+
+    #[test]
+    fn purged_gtids_after_a_logged_one_were_skipped() {
+        assert_eq!(set("S:1-9").skipped(&set("S:1-3:8-9")), set("S:8-9"));
+        assert!(set("S:1-3:5-9").skipped(&set("S:1-3:5-6")).is_empty());
     }
 
     #[test]

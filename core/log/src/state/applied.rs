@@ -51,8 +51,9 @@ pub struct Applied {
     pub commit_times: Option<CommitTimes>,
     /// The last transaction, if it originated on the source.
     pub last: Option<LastTransaction>,
-    /// The last transaction that is not empty and has no commit time, from cluster version 7 on.
-    pub last_nonempty: Option<Gtid>,
+    /// The last transaction of any origin that is not empty, with its commit time or 0. From cluster
+    /// version 7 on.
+    pub last_nonempty: Option<(Gtid, u64)>,
     pub catalog: Catalog,
     /// The cluster membership. Empty until the log has a membership entry.
     pub members: Members,

@@ -58,8 +58,8 @@ pub struct Meta {
     pub change: Change,
     /// The last transaction that ends in the entry.
     pub last: Option<LastTransaction>,
-    /// The last of them that is not empty, if the source logs no commit times.
-    pub last_nonempty: Option<Gtid>,
+    /// The last of them that is not empty, and its commit time.
+    pub last_nonempty: Option<(Gtid, u64)>,
     /// The commit times of the transactions that begin in the entry.
     pub commit_times: CommitTimes,
 }
@@ -121,7 +121,7 @@ type Read = (
     Content,
     Change,
     Option<LastTransaction>,
-    Option<Gtid>,
+    Option<(Gtid, u64)>,
     CommitTimes,
 );
 
@@ -193,13 +193,12 @@ fn read_body(body: &[u8], supported_version: Version) -> Result<Read, Unreadable
         Content::Chunk(chunk_row(&chunk, events)),
         change,
         last,
-        last.filter(|last| last.committed_us == 0)
-            .and_then(|_| last_nonempty(&chunk, events)),
+        last.and_then(|_| last_nonempty(&chunk, events)),
         times,
     ))
 }
 
-fn last_nonempty(chunk: &Chunk, events: &[u8]) -> Option<Gtid> {
+fn last_nonempty(chunk: &Chunk, events: &[u8]) -> Option<(Gtid, u64)> {
     let checksum = if chunk.checksum {
         Checksum::Crc32
     } else {
@@ -208,7 +207,7 @@ fn last_nonempty(chunk: &Chunk, events: &[u8]) -> Option<Gtid> {
     let mut transactions = chunk.transactions.iter();
     let found =
         transactions.rfind(|one| chunk.part != Part::Whole || !one.is_empty(events, checksum));
-    found.map(|one| one.gtid)
+    found.map(|one| (one.gtid, one.commit_timestamp))
 }
 
 /// Whether the events after the last transaction end with a ROTATE.

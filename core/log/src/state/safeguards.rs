@@ -236,26 +236,22 @@ impl Applied {
 
     /// Records that a new source may have an empty transaction in place of the last stored one.
     pub(super) fn require_empty_check(&mut self, uuid: Uuid) {
-        let (Some(source), Some(last)) = (&self.catalog.source, self.last) else {
+        // A log from before cluster version 7 has only the source's own last transaction, which may be empty.
+        let timed = self.last.filter(|last| last.committed_us != 0);
+        let last = (self.last_nonempty).or(timed.map(|last| (last.gtid, last.committed_us)));
+        let (Some(source), Some((gtid, _))) = (&self.catalog.source, last) else {
             return;
         };
         if self.file_source == Some(uuid) || !self.stores_promotion_facts() {
             return;
         }
-        // Without a commit time, the copy of an empty transaction would look like a substitute.
-        let gtid = match last.committed_us {
-            0 => self.last_nonempty,
-            _ => Some(last.gtid),
-        };
         let (source, safeguards) = (source.server(), &self.catalog.safeguards);
         // An operator who has forced this source knows that its rows may differ.
         let is_known = safeguards.promoted_without.contains_key(&source)
             || safeguards.differing_tables.contains_key(&source)
-            || gtid.is_some_and(|gtid| self.abandoned().gtids.contains(&gtid));
+            || self.abandoned().gtids.contains(&gtid);
         let is_wanted = !is_known && !self.catalog.flavor().is_mariadb();
-        self.catalog.safeguards.unchecked_gtid = gtid
-            .filter(|_| is_wanted)
-            .map(|gtid| (gtid, last.committed_us));
+        self.catalog.safeguards.unchecked_gtid = last.filter(|_| is_wanted);
     }
 
     /// Whether [`SafeguardChange::Identified`] would change anything.

@@ -1,6 +1,7 @@
 //! Recognizes a new source that has the GTIDs of stored transactions only because someone has committed
-//! empty ones there. A promoted replica is missing the end of the binlog, so it is enough to read its copy of
-//! the last transaction. Ingest does not wait for that, because commits may be waiting for ingest.
+//! empty ones there, or has added them to `gtid_purged`. A promoted replica is missing the end of the binlog,
+//! so it is enough to read its copy of the last transaction that is not empty. Ingest does not wait for that,
+//! because commits may be waiting for ingest.
 
 use kingbus_api::facts::SourceFacts;
 use kingbus_binlog::gtid::GtidSet;
@@ -19,10 +20,14 @@ impl IngestHandler<'_> {
         else {
             return;
         };
-        if now < self.ingest.empty_check_at || facts.purged.contains(&gtid) {
+        if now < self.ingest.empty_check_at {
             return;
         }
         self.ingest.empty_check_at = now.after_ms(FIRST_EVENT_MS_MAX);
+        if facts.purged.contains(&gtid) {
+            let is_skipped = facts.executed.skipped(&facts.purged).contains(&gtid);
+            return self.checked_empty(is_skipped);
+        }
         self.out.push_back(Effect::Source(SourceEffect::CheckEmpty {
             epoch: self.ingest.epoch,
             definition: definition.clone(),

@@ -57,7 +57,7 @@ enum Field {
     UncheckedGtid((Gtid, u64)),
     /// In the order of each sink's topics.
     SinkTopicEnds(BTreeMap<String, Vec<u64>>),
-    LastNonempty(Gtid),
+    LastNonempty((Gtid, u64)),
     SinkLastRecords(BTreeMap<String, BTreeMap<(u32, i32), LastRecord>>),
 }
 
@@ -250,7 +250,7 @@ impl Field {
             Field::SourceEvents(events) => safeguards.source_events = Some(events),
             Field::Abandonments(all) => safeguards.abandonments = all,
             Field::UncheckedGtid(gtid) => safeguards.unchecked_gtid = Some(gtid),
-            Field::LastNonempty(gtid) => applied.last_nonempty = Some(gtid),
+            Field::LastNonempty(last) => applied.last_nonempty = Some(last),
             Field::HeldBack(servers) => safeguards.held_back = servers,
             Field::SemiSyncExpected => safeguards.is_semi_sync_expected = true,
             Field::ServerCas(cas) => safeguards.server_cas = cas,
