@@ -39,13 +39,13 @@ pub enum TableError {
     PrecisionUnknown { database: String, table: String },
     #[error(
         "DDL that bypassed the binlog has moved columns of {database}.{table}, so this change could show a \
-         hidden value under another name. Skip it, and read the table again. To prevent this, set \
-         binlog_row_metadata = FULL"
+         hidden value under another name. To prevent this, set binlog_row_metadata = FULL"
     )]
     ColumnsMoved { database: String, table: String },
     #[error(
         "the binlog has no column names for {database}.{table}, and the source has not confirmed their \
-         order, which column rules depend on. Try again once `kingbus status` shows that it is reachable"
+         order, which column rules depend on. Check that the source is up, and that kingbus's account has \
+         REFERENCES on the table"
     )]
     OrderUnchecked { database: String, table: String },
     #[error("all columns of {database}.{table} are excluded; exclude the table instead")]

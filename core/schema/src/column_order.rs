@@ -171,6 +171,17 @@ impl CheckedOrders {
         OrderStep::Answer(answer)
     }
 
+    /// Returns the tables that were written since their last check. Later DDL could hide a move in them, so
+    /// the leader does not wait for a stream to ask.
+    pub fn unchecked_writes(&self, history: &History) -> BTreeSet<Name> {
+        let written = history.coverage.written.iter();
+        let keys = written.map(|(name, number)| (history.key(name), number));
+        let unchecked = keys.filter(|(key, number)| {
+            self.through.get(key) < Some(number) && history.now(key).known().is_some()
+        });
+        unchecked.map(|(key, _)| key).collect()
+    }
+
     /// Compares a read of the tables `names`, which began after transaction `began`, with the current
     /// history. Returns those that differ, which the history has to read again.
     pub fn compare(

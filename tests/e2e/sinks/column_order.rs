@@ -68,6 +68,44 @@ fn moved_column_never_reveals_a_hidden_one(name: &str, version: Version) {
 }
 
 #[test]
+fn slow_move_is_found_while_no_stream_reads_and_outlasts_later_ddl() {
+    let stage = Stage::start("column-order-paused", 1, Versions::all(Version::V5_7), &[]);
+    let (address, receiver) = listen(VecDeque::new());
+    stage.run(&[
+        "CREATE DATABASE shop",
+        "CREATE TABLE shop.users (id INT PRIMARY KEY, name VARCHAR(50), ssn VARCHAR(50))",
+    ]);
+    run(
+        &stage,
+        &format!("sinks add s --url http://{address}/ --exclude-columns shop.users.ssn"),
+    );
+    run(&stage, "sinks pause s");
+    stage.run(&[
+        "SET sql_log_bin = 0",
+        "ALTER TABLE shop.users MODIFY ssn VARCHAR(50) AFTER id",
+        "SET sql_log_bin = 1",
+        "INSERT INTO shop.users (id, name, ssn) VALUES (1, 'name', 'hidden')",
+    ]);
+    let node = stage.node();
+    wait::until("the history has the new order", || {
+        let text = run(&stage, "schema show");
+        let table = &text[text.find("shop.users")?..];
+        (table.find("ssn")? < table.find("name")?).then_some(())
+    });
+    stage.run(&["ALTER TABLE shop.users MODIFY ssn VARCHAR(50) AFTER name"]);
+    run(&stage, "sinks resume s");
+    node.wait_output(&["sinks", "show", "s"], "has moved columns of shop.users");
+    run(&stage, "sinks set s --on-stale skipped=resnapshot");
+    assert!(
+        !receiver
+            .lock()
+            .expect("no panic")
+            .accepted
+            .contains("hidden")
+    );
+}
+
+#[test]
 fn moved_column_never_reveals_a_hidden_one_with_minimal_metadata() {
     moved_column_never_reveals_a_hidden_one("column-order", Version::V8_4);
 }

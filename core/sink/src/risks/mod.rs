@@ -106,9 +106,16 @@ pub fn of_row_metadata(selection: &Selection, evidence: &Evidence) -> Option<Str
     (value != "FULL" && selection.has_column_rules()).then(|| {
         format!(
             "The source has binlog_row_metadata = {value}, so column rules depend on the source to confirm \
-             the order of columns, and wait while it is down. Set it to FULL, as `kingbus source prepare` does."
+             the order of columns, and wait while it is down. Set it to FULL, as `kingbus source prepare` \
+             does."
         )
     })
+}
+
+/// Whether column rules rely on the order of columns, because the binlog may not have their names.
+pub fn needs_column_order(selection: &Selection, evidence: &Evidence) -> bool {
+    let value = evidence.variables.get("binlog_row_metadata");
+    selection.has_column_rules() && value.is_none_or(|value| value != "FULL")
 }
 
 /// Whether a sink is unsafe until there is a schema history.

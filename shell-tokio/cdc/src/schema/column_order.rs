@@ -44,10 +44,9 @@ impl SchemaTracker {
         };
         sleep_until(checks.not_before.unwrap_or_else(Instant::now)).await;
         let answer = async {
-            let mut session = Session::open(self, node, Requester::Node).await?;
-            let snapshot = session.compare_order(&mut checks.checked, &names).await;
-            session.close().await;
-            let snapshot = snapshot?;
+            let snapshot = self
+                .compare_order(node, &mut checks.checked, &names)
+                .await?;
             match checks
                 .checked
                 .step(&*self.required(node).await?, check, true)
@@ -61,6 +60,31 @@ impl SchemaTracker {
         let interval = answer.as_ref().map_or(RETRY_INTERVAL, |_| CHECK_INTERVAL);
         checks.not_before = Some(Instant::now() + interval);
         answer
+    }
+
+    /// Checks the recently written tables, and records any move in the history.
+    pub async fn check_written_tables(&self, node: &NodeHandle) -> Result<(), SnapshotError> {
+        let mut checks = self.orders.lock().await;
+        let names = checks
+            .checked
+            .unchecked_writes(&*self.required(node).await?);
+        if !names.is_empty() {
+            self.compare_order(node, &mut checks.checked, &names)
+                .await?;
+        }
+        Ok(())
+    }
+
+    async fn compare_order(
+        &self,
+        node: &NodeHandle,
+        checked: &mut CheckedOrders,
+        names: &BTreeSet<Name>,
+    ) -> Result<Snapshot, SnapshotError> {
+        let mut session = Session::open(self, node, Requester::Node).await?;
+        let snapshot = session.compare_order(checked, names).await;
+        session.close().await;
+        snapshot
     }
 
     async fn required(&self, node: &NodeHandle) -> Result<Arc<History>, SnapshotError> {

@@ -26,7 +26,7 @@ use crate::Port;
 use crate::v1::cluster::doctor::inspect_source_with;
 
 const INTERVAL: Duration = Duration::from_secs(60);
-/// The interval while something is unsafe, or the source has not been seen.
+/// The interval while something is unsafe or needs the column order, or the source has not been seen.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// A busy source starts a file every few seconds.
 const INTERVAL_MIN: Duration = Duration::from_secs(3);
@@ -131,9 +131,12 @@ impl Audit {
         }
         let source = seen.or(earlier);
 
-        let mut problems = BTreeMap::new();
+        let (mut problems, mut checks_order) = (BTreeMap::new(), false);
         if let Ok(evidence) = evidence(port, source.as_ref()).await {
+            checks_order = (inputs.tokens.iter())
+                .any(|(_, rules)| risks::needs_column_order(rules, &evidence));
             for (stored, config) in sinks(port, catalog) {
+                checks_order |= risks::needs_column_order(&config.stream.filter, &evidence);
                 let risks = risks::assess((&config, &stored.selection(&config)), &evidence);
                 if let Some(risk) = risks.into_iter().find(Risk::raises_alert) {
                     problems.insert(format!("Sink '{}'", config.name), risk.into_text());
@@ -144,8 +147,14 @@ impl Audit {
                 problems.extend(text.map(|text| (format!("Reader token '{name}'"), text)));
             }
         }
-        let is_settled = has_filters && problems.is_empty();
+        let is_settled = has_filters && problems.is_empty() && !checks_order;
         node.report_cdc(CdcReport::Unsafe(problems)).await;
+        if checks_order
+            && inputs.binlog.is_some()
+            && let Err(error) = port.tracker.check_written_tables(node).await
+        {
+            debug!(%error, "the column order was not checked");
+        }
         Audit {
             started,
             inputs,
