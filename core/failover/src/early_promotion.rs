@@ -6,14 +6,70 @@ use kingbus_binlog::Flavor;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::abandonment::AcceptedLoss;
 use kingbus_log::state::failover_state::Server;
+use kingbus_log::state::safeguards::{ComparisonResult, ROWS_OF, SafeguardChange};
 use kingbus_mysql::{Channel, Observation};
 
 use crate::checks::gtids;
-use crate::reconciler::Reconciler;
+use crate::reconciler::{Output, Proposal, Reconciler};
 use crate::topology::Topology;
 use crate::view::{Stream, View};
 
 impl Reconciler {
+    /// Asks for a comparison of a candidate that has gained the last stored GTIDs by hand, and no longer has
+    /// them in its binlog. Nothing else could show whether it has their rows.
+    pub(crate) fn note_hand_applied(
+        &mut self,
+        view: &View<'_>,
+        server: &Server,
+        seen: &Observation,
+    ) {
+        let watch = self.watch_mut(server);
+        let is_same_data = |before: &&Observation| {
+            before.boot == seen.boot
+                && !before.executed.is_empty()
+                && seen.executed.contains_set(&before.executed)
+        };
+        let is_watched =
+            view.stream == Stream::Down && !view.is_in_maintenance(server) && !seen.is_mariadb();
+        let Some(before) = watch
+            .seen
+            .as_deref()
+            .filter(is_same_data)
+            .filter(|_| is_watched)
+        else {
+            watch.hand_applied = GtidSet::new();
+            return;
+        };
+        let mut gained = seen
+            .executed
+            .minus(&before.executed)
+            .intersection(&view.applied.executed);
+        for channel in [before, seen]
+            .into_iter()
+            .flat_map(|one| one.channels.iter().flatten())
+        {
+            gained.subtract(&channel.retrieved);
+        }
+        watch
+            .hand_applied
+            .union(&gained.minus(&view.applied.purged));
+        // Ingest recognizes the skipped ones after a promotion.
+        let purged = seen.purged.minus(&seen.executed.skipped(&seen.purged));
+        let hidden = watch.hand_applied.intersection(&purged);
+        // Without `log_replica_updates`, a replica's binlog has none of what it applies.
+        if hidden.is_empty() || !seen.is_on("log_replica_updates") {
+            return;
+        }
+        watch.hand_applied.subtract(&hidden);
+        let result = ComparisonResult {
+            different: [format!("{ROWS_OF}{hidden}")].into(),
+            ..ComparisonResult::default()
+        };
+        let change = SafeguardChange::Compared(server.clone(), result);
+        self.out
+            .push_back(Output::Propose(Proposal::Safeguard(change)));
+    }
+
     /// Decides whether kingbus may continue with a server, and abandon stored transactions for it.
     pub fn accept_loss(
         &self,
@@ -82,8 +138,8 @@ impl<'a> Topology<'a> {
         if self.view.is_source(server) {
             return Some(format!(
                 "was promoted with an empty transaction or an entry in gtid_purged in place of {}, and \
-                 perhaps of earlier ones. If they changed none of your rows, confirm that with `kingbus \
-                 source set --host {server} --force`.",
+                 perhaps of earlier ones. If `kingbus source accept-loss {server} --dry-run` shows none of \
+                 your tables, confirm that with `kingbus source set --host {server} --force`.",
                 gtids(&missed)
             ));
         }

@@ -26,6 +26,7 @@ impl Reconciler {
             self.discard_if_replaced(view, &server, &mut result);
         } else if let Ok(seen) = &result.observed {
             self.note_reset(view, &server, seen);
+            self.note_hand_applied(view, &server, seen);
         }
         if let Some(slice) = running.tables {
             self.note_tables(view, slice, &server, result.observed.as_ref().ok());
@@ -115,7 +116,7 @@ impl Reconciler {
         }
     }
 
-    fn watch_mut(&mut self, server: &Server) -> &mut Watch {
+    pub(crate) fn watch_mut(&mut self, server: &Server) -> &mut Watch {
         self.servers
             .get_mut(server)
             .expect("a visited server is watched")

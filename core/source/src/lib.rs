@@ -48,7 +48,7 @@ mod window;
 pub use assembler::{Assembler, PREFIX_BYTES, WHOLE_EVENT_BYTES_MAX};
 pub use chunks::{FEW_BYTES, FEW_CHUNKS, UNCOMMITTED_BYTES_MAX};
 pub use client::{Client, ClientOutput, Reply, SESSION_SETUP};
-pub use empty_transaction::EmptyTransactionReader;
+pub use empty_transaction::{EmptySearch, EmptyTransactionReader};
 pub use header_reader::HeaderReader;
 pub use login_backoff::LoginBackoff;
 pub use previous_gtids::{History, HistoryMismatch};

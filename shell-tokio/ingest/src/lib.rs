@@ -38,7 +38,7 @@ use self::connection::Connection;
 pub use self::failover::visit::inspect;
 use self::failover::{ConfigHandle, Tasks};
 pub use self::queries::test_connection;
-use self::queries::{fetch_facts, is_empty_transaction};
+use self::queries::{fetch_facts, find_empty_transactions};
 use self::spares::Spares;
 use self::stream::SourceStream;
 
@@ -163,21 +163,25 @@ impl Connector {
             SourceEffect::CheckEmpty {
                 epoch,
                 definition,
-                gtid,
-                committed_us,
+                gtids,
+                last,
                 executed,
             } => {
                 let (identity, inbox) = (self.identity.clone(), self.inbox.clone());
                 self.checking = Some(child(self.node.tasks.track(async move {
-                    let reader = EmptyTransactionReader::new(gtid, committed_us, &executed);
-                    match is_empty_transaction(&identity, &definition, reader).await {
-                        Ok(is_empty) => {
+                    let reader =
+                        EmptyTransactionReader::new(gtids, last.gtid, last.committed_us, executed);
+                    match find_empty_transactions(&identity, &definition, reader).await {
+                        Ok(empty) => {
                             let _ = inbox
-                                .source(SourceInput::CheckedEmpty { epoch, is_empty })
+                                .source(SourceInput::CheckedEmpty { epoch, empty })
                                 .await;
                         }
                         Err(error) => {
-                            warn!("cannot read {gtid} from the new source, retrying: {error}")
+                            warn!(
+                                "cannot read {} from the new source, retrying: {error}",
+                                last.gtid
+                            )
                         }
                     }
                 })));

@@ -11,8 +11,8 @@ use kingbus_platform::os;
 use kingbus_platform::secret::Keys;
 use kingbus_platform::tls::Stream;
 use kingbus_source::{
-    EmptyTransactionReader, FIRST_EVENT_MS_MAX, Failure, HeaderReader, Input, Output, Retry,
-    Session,
+    EmptySearch, EmptyTransactionReader, FIRST_EVENT_MS_MAX, Failure, HeaderReader, Input, Output,
+    Retry, Session,
 };
 use kingbus_sql_client::error::SqlFault;
 use kingbus_sql_client::{Options, SqlClient};
@@ -93,23 +93,28 @@ pub(crate) async fn fetch_header(
     fetched.map_err(|error| CloseReason::Lost(HeaderReader::failure(file, &error)))
 }
 
-/// Returns whether the source has the reader's GTID as an empty transaction.
-pub(crate) async fn is_empty_transaction(
+/// Returns the reader's GTIDs that the source has as empty transactions.
+pub(crate) async fn find_empty_transactions(
     identity: &Identity,
     source: &SourceDefinition,
-    (mut reader, command): (EmptyTransactionReader, Vec<u8>),
-) -> Result<bool, Failure> {
-    let options = Options {
-        timeout: Duration::from_millis(FIRST_EVENT_MS_MAX),
-        ..Options::default()
-    };
-    let mut client = SqlClient::connect(source, &identity.keys, &identity.logins, options).await?;
-    client.rows(EmptyTransactionReader::SETUP).await?;
-    client.send(&command).await?;
+    mut reader: EmptyTransactionReader,
+) -> Result<GtidSet, Failure> {
     loop {
-        client.receive().await?;
-        if let Some(is_empty) = reader.receive(&mut client.input)? {
-            return Ok(is_empty);
+        let options = Options {
+            timeout: Duration::from_millis(FIRST_EVENT_MS_MAX),
+            ..Options::default()
+        };
+        let mut client =
+            SqlClient::connect(source, &identity.keys, &identity.logins, options).await?;
+        client.rows(EmptyTransactionReader::SETUP).await?;
+        client.send(&reader.command()).await?;
+        loop {
+            client.receive().await?;
+            match reader.receive(&mut client.input)? {
+                Some(EmptySearch::Found(empty)) => return Ok(empty),
+                Some(EmptySearch::Reconnect) => break,
+                None => {}
+            }
         }
     }
 }

@@ -448,6 +448,63 @@ fn slow_gtids_in_gtid_purged_are_recognized_after_a_transaction_of_another_origi
 }
 
 #[test]
+fn slow_skipped_transaction_before_a_real_one_is_recognized_and_a_filtered_one_is_not() {
+    for version in [Version::V8_4, Version::V5_7] {
+        let (mut set, operator, _proxy) = beside_a_tool("accept-loss-middle", version);
+        let (source, promoted) = (&set.servers[0], &set.servers[1]);
+        promoted.run_translated(&["STOP REPLICA"]);
+        promoted.run(&["CHANGE REPLICATION FILTER REPLICATE_IGNORE_TABLE = (shop.writes)"]);
+        source.run(&[
+            "INSERT INTO shop.writes VALUES (1, 0, 0)",
+            "INSERT INTO shop.items VALUES (2, REPEAT('rice', 15000))",
+            "CREATE TABLE shop.large (data LONGBLOB)",
+            "INSERT INTO shop.large VALUES (REPEAT('x', 2000000))",
+        ]);
+        let before = source.executed();
+        source.run(&["INSERT INTO shop.items VALUES (3, 'milk')"]);
+        let subtract = format!("SELECT GTID_SUBTRACT(@@GLOBAL.gtid_executed, '{before}')");
+        let skipped: String = source.row(&subtract).expect("a set");
+        source.run(&["INSERT INTO shop.items VALUES (4, 'salt')"]);
+        commit_by_hand(promoted, &skipped);
+        promoted.run_translated(&["START REPLICA"]);
+        wait_same_executed(source, promoted);
+        kill_source(&mut set);
+        promote(&set.servers[1]);
+        set.servers[1].run(&["INSERT INTO shop.items VALUES (5, 'oats')"]);
+        set.wait_source(1);
+        set.wait_alert("promoted-too-early", &format!("in place of {skipped},"));
+        let accept = format!("source accept-loss {} --yes --json", set.address(1));
+        assert_eq!(
+            operator.run(&accept).expect(0, "").json()["abandoned"],
+            skipped
+        );
+        set.wait_cleared(&["promoted-too-early", "source-differs"]);
+        let changes = operator.run("changes --after earliest --until latest --tables shop.items");
+        assert!(!changes.expect(0, "salt").output.contains("milk"));
+    }
+}
+
+#[test]
+fn slow_candidate_that_purges_hand_made_transactions_needs_a_comparison() {
+    let (mut set, _operator, proxy) = beside_a_tool("accept-loss-hidden", Version::V8_4);
+    let missing = write_unreplicated(&set, &proxy);
+    kill_source(&mut set);
+    set.wait_status("the source is down", |status| {
+        (status["source"]["state"] != "streaming").then_some(())
+    });
+    let promoted = &set.servers[1];
+    commit_by_hand(promoted, &missing);
+    wait::until("they are purged", || {
+        promoted.purge(&promoted.newest_binlog());
+        (promoted.binlog_files().len() == 1).then_some(())
+    });
+    set.wait_check(1, "blockers", "rows_differ");
+    promote(promoted);
+    promoted.run(&["INSERT INTO shop.items VALUES (4, 'oats')"]);
+    set.wait_alert("source-differs", "the rows of");
+}
+
+#[test]
 fn slow_empty_transactions_at_the_sources_address_need_a_decision() {
     for is_harmless in [false, true] {
         let layout = Layout {

@@ -1,7 +1,7 @@
 //! Records that stored transactions are abandoned, and what can no longer be trusted because of that.
 
 use kingbus_api::abandonment::{Abandoned, Abandonment};
-use kingbus_binlog::gtid::GtidSet;
+use kingbus_binlog::gtid::{Gtid, GtidSet};
 use serde::{Deserialize, Serialize};
 
 use super::applied::Applied;
@@ -20,6 +20,31 @@ pub struct AcceptedLoss {
     pub gtids: GtidSet,
     /// The other servers that are known not to have them.
     pub unaffected: Vec<Server>,
+}
+
+/// The last stored transaction that is not empty. It is stored as it is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LastNonempty {
+    pub gtid: Gtid,
+    /// 0 before MySQL 8.0.
+    pub committed_us: u64,
+    /// The transactions from this number on are known to have been committed by the same server.
+    pub run_start: u64,
+}
+
+impl LastNonempty {
+    pub(super) fn after(
+        earlier: Option<LastNonempty>,
+        gtid: Gtid,
+        committed_us: u64,
+    ) -> LastNonempty {
+        let run = earlier.filter(|earlier| earlier.gtid.tsid == gtid.tsid);
+        LastNonempty {
+            gtid,
+            committed_us,
+            run_start: run.map_or(gtid.gno, |run| run.run_start.min(gtid.gno)),
+        }
+    }
 }
 
 impl Applied {

@@ -6,9 +6,10 @@ use kingbus_api::dump::Gaps;
 use kingbus_base::injected::{Bug, injected};
 use kingbus_base::types::{DiskId, Epoch, Index, Span};
 use kingbus_base::version::Version;
-use kingbus_binlog::gtid::{Gtid, GtidSet, Uuid};
+use kingbus_binlog::gtid::{GtidSet, Uuid};
 use serde::{Deserialize, Serialize};
 
+use super::abandonment::LastNonempty;
 use super::base::Base;
 use super::catalog::{Catalog, Command};
 use super::commit_times::CommitTimes;
@@ -51,9 +52,8 @@ pub struct Applied {
     pub commit_times: Option<CommitTimes>,
     /// The last transaction, if it originated on the source.
     pub last: Option<LastTransaction>,
-    /// The last transaction of any origin that is not empty, with its commit time or 0. From cluster
-    /// version 7 on.
-    pub last_nonempty: Option<(Gtid, u64)>,
+    /// From cluster version 7 on.
+    pub last_nonempty: Option<LastNonempty>,
     pub catalog: Catalog,
     /// The cluster membership. Empty until the log has a membership entry.
     pub members: Members,
@@ -118,8 +118,10 @@ impl Applied {
             } else {
                 self.chunk(meta.row.index, chunk);
                 self.set_last(chunk.part, meta.last);
-                if meta.last_nonempty.is_some() && self.stores_promotion_facts() {
-                    self.last_nonempty = meta.last_nonempty;
+                if let Some((gtid, us)) =
+                    meta.last_nonempty.filter(|_| self.stores_promotion_facts())
+                {
+                    self.last_nonempty = Some(LastNonempty::after(self.last_nonempty, gtid, us));
                 }
                 if let Change::File {
                     name,

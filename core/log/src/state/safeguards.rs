@@ -6,7 +6,7 @@ use kingbus_api::abandonment::Abandonment;
 use kingbus_binlog::gtid::{Gtid, GtidSet, Uuid};
 use serde::{Deserialize, Serialize};
 
-use super::abandonment::{AcceptedLoss, UNCOMPARED};
+use super::abandonment::{AcceptedLoss, LastNonempty, UNCOMPARED};
 use super::applied::Applied;
 use super::catalog::{Catalog, SourceDefinition};
 use super::failover_state::{CANDIDATES_MAX, FailoverChange, Server};
@@ -56,8 +56,8 @@ pub struct Safeguards {
     /// The stored transactions that each server was missing when another tool promoted it. Having their GTIDs
     /// later does not prove that it has their rows.
     pub promoted_without: BTreeMap<Server, GtidSet>,
-    /// The former source's last transaction and its commit time, until the new source's copy has been read.
-    pub unchecked_gtid: Option<(Gtid, u64)>,
+    /// The former source's last transaction, until the new source's copy has been read.
+    pub unchecked_gtid: Option<LastNonempty>,
     /// `None` if the source has no scheduled events, or too many.
     pub source_events: Option<SourceEvents>,
     pub abandonments: Vec<Abandonment>,
@@ -67,7 +67,7 @@ pub const DIFFERING_TABLES_MAX: usize = 16;
 pub const MORE_TABLES: &str = "others";
 
 /// Starts the entry of a source that has applied stored transactions after its own, or not at all.
-const ROWS_OF: &str = "the rows of ";
+pub const ROWS_OF: &str = "the rows of ";
 
 /// The result of comparing a candidate with the source. Tables are named as `DATABASE.TABLE`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -238,8 +238,9 @@ impl Applied {
     pub(super) fn require_empty_check(&mut self, uuid: Uuid) {
         // A log from before cluster version 7 has only the source's own last transaction, which may be empty.
         let timed = self.last.filter(|last| last.committed_us != 0);
-        let last = (self.last_nonempty).or(timed.map(|last| (last.gtid, last.committed_us)));
-        let (Some(source), Some((gtid, _))) = (&self.catalog.source, last) else {
+        let last = (self.last_nonempty)
+            .or(timed.map(|last| LastNonempty::after(None, last.gtid, last.committed_us)));
+        let (Some(source), Some(LastNonempty { gtid, .. })) = (&self.catalog.source, last) else {
             return;
         };
         if self.file_source == Some(uuid) || !self.stores_promotion_facts() {

@@ -320,8 +320,8 @@ impl IngestHandler<'_> {
                 self.source_failed(failure);
                 self.check_spares_if_locked_out();
             }
-            SourceInput::CheckedEmpty { epoch, is_empty } if self.ingest.is_current(epoch) => {
-                self.checked_empty(is_empty);
+            SourceInput::CheckedEmpty { epoch, empty } if self.ingest.is_current(epoch) => {
+                self.checked_empty(empty);
             }
             SourceInput::Spare { id, report } => self.spare_reported(id, &report),
 

@@ -12,11 +12,12 @@ use kingbus_api::dump::DumpRequest;
 use kingbus_api::dump_errors::DumpError;
 use kingbus_api::facts::{SourceFacts, SourceVariables};
 use kingbus_base::types::{Coordinate, Epoch, NodeId, ReplicaId, Slice, Span};
-use kingbus_binlog::gtid::{Gtid, GtidSet};
+use kingbus_binlog::gtid::GtidSet;
 use kingbus_failover::{Task, TaskResult};
 pub use kingbus_log::DiskEffect;
 use kingbus_log::Done;
 use kingbus_log::members::Members;
+use kingbus_log::state::abandonment::LastNonempty;
 use kingbus_log::state::catalog::SourceDefinition;
 pub use kingbus_log::state::index::ListedFile;
 use kingbus_log::state::index::{BinlogFile, Checkpoint, Row};
@@ -116,7 +117,7 @@ pub enum SourceInput {
     /// From a spare connection.
     Spare { id: SpareId, report: SpareReport },
     /// The result of [`SourceEffect::CheckEmpty`].
-    CheckedEmpty { epoch: Epoch, is_empty: bool },
+    CheckedEmpty { epoch: Epoch, empty: GtidSet },
 }
 
 /// An effect on the source connection.
@@ -164,14 +165,13 @@ pub enum SourceEffect {
     Permit { number: u64, is_granted: bool },
     /// For a spare connection.
     Spare { id: SpareId, order: SpareOrder },
-    /// Find out on a separate connection whether this GTID was committed on the source as an empty
-    /// transaction. Reply with `CheckedEmpty`, unless that fails.
+    /// Find out on a separate connection which of these GTIDs were committed on the source as empty
+    /// transactions. Reply with `CheckedEmpty`, unless that fails.
     CheckEmpty {
         epoch: Epoch,
         definition: SourceDefinition,
-        gtid: Gtid,
-        /// When the stored transaction was committed, or 0 before MySQL 8.0.
-        committed_us: u64,
+        gtids: GtidSet,
+        last: LastNonempty,
         /// The source's GTIDs.
         executed: GtidSet,
     },

@@ -8,12 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kingbus_api::abandonment::Abandonment;
 use kingbus_base::version::Version;
-use kingbus_binlog::gtid::{Gtid, GtidSet, Uuid};
+use kingbus_binlog::gtid::{GtidSet, Uuid};
 use kingbus_protocol::accounts::AccountChange;
 use serde::{Deserialize, Serialize};
 
 use super::delay::Delay;
 use super::{CAS_VERSION, v2, v5};
+use crate::state::abandonment::LastNonempty;
 use crate::state::applied::Applied;
 use crate::state::base::Base;
 use crate::state::catalog::{self, SourceDefinition, SourceUpdate};
@@ -54,10 +55,10 @@ enum Field {
     PromotedWithout(BTreeMap<Server, GtidSet>),
     SourceEvents(SourceEvents),
     Abandonments(Vec<Abandonment>),
-    UncheckedGtid((Gtid, u64)),
+    UncheckedGtid(LastNonempty),
     /// In the order of each sink's topics.
     SinkTopicEnds(BTreeMap<String, Vec<u64>>),
-    LastNonempty((Gtid, u64)),
+    LastNonempty(LastNonempty),
     SinkLastRecords(BTreeMap<String, BTreeMap<(u32, i32), LastRecord>>),
 }
 
