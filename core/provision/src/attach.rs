@@ -75,6 +75,7 @@ impl Attach {
         let errant = target.errant();
         let skipped = target.history.skipped_by(seen);
         let unavailable = target.unavailable(world)?;
+        let discarded = target.discarded(world, &seen.executed)?;
         let abandoned = seen.executed.applied_of(&target.cluster.abandoned);
         let acknowledges = target.source.semi_sync().is_some()
             && seen.is_on("rpl_semi_sync_replica_enabled")
@@ -93,6 +94,8 @@ impl Attach {
             Problem::EarlyGtidsMissing(gtids(&skipped))
         } else if !unavailable.is_empty() {
             Problem::PurgedByCluster(gtids(&unavailable))
+        } else if !discarded.is_empty() {
+            Problem::WouldDiscard(gtids(&discarded))
         } else if acknowledges && !target.cluster.acknowledges {
             Problem::Acknowledges
         } else {

@@ -150,6 +150,11 @@ pub enum Problem {
     GtidsOff(String),
     #[error("has server_id {0}, like the source or kingbus. Give it one of its own.")]
     SameServerId(u32),
+    #[error(
+        "would discard {0}, because a former source committed them under its server_id. Give it another \
+         server_id, with SET GLOBAL and in its option file, or copy data that has those transactions."
+    )]
+    WouldDiscard(String),
     #[error("has an unfinished rebuild. Run `kingbus replicas rebuild` again.")]
     UnfinishedCopy,
     #[error(

@@ -1,6 +1,6 @@
 //! Observes a server together with the source and the cluster.
 
-use kingbus_binlog::gtid::GtidSet;
+use kingbus_binlog::gtid::{Gtid, GtidSet};
 use kingbus_log::state::failover_state::Server;
 use kingbus_mysql::{Channel, Observation, on};
 
@@ -89,6 +89,30 @@ impl Inspection {
         self.seen
             .server_id()
             .filter(|id| taken.contains(&Some(*id)))
+    }
+
+    /// Returns the transactions after `executed` that a former source has committed under this server's ID.
+    /// It would discard them, and apply the later ones.
+    pub(crate) fn discarded(
+        &self,
+        world: &mut dyn World,
+        executed: &GtidSet,
+    ) -> Result<GtidSet, Error> {
+        let mut needed = self.cluster.stored.minus(executed);
+        needed.subtract(&needed.of_uuid(self.source.uuid));
+        needed.subtract(&self.cluster.abandoned);
+        let mut discarded = GtidSet::new();
+        for (tsid, gno, last) in needed.ranges() {
+            let is_own = match self.seen.is_mariadb() {
+                true => tsid.uuid.server() == self.seen.uuid,
+                false => (world.server_id_of(Gtid { tsid, gno })?)
+                    .is_some_and(|id| self.seen.server_id() == Some(id)),
+            };
+            if is_own {
+                discarded.add_range(tsid, gno, last);
+            }
+        }
+        Ok(discarded)
     }
 
     /// Returns the transactions that it needs, and that neither the nodes nor the archive have.

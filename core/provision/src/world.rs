@@ -1,7 +1,7 @@
 //! Defines the I/O that a procedure asks for.
 
 use kingbus_binlog::Flavor;
-use kingbus_binlog::gtid::{GtidSet, Uuid};
+use kingbus_binlog::gtid::{Gtid, GtidSet, Uuid};
 use kingbus_log::state::failover_state::Server;
 use kingbus_mysql::Io;
 use kingbus_source::Reply;
@@ -35,6 +35,9 @@ pub trait World: Io {
 
     /// Returns the transactions that the nodes have purged, and can serve from the archive.
     fn archived(&mut self) -> Result<GtidSet, Error>;
+
+    /// Returns the server ID of a stored or archived transaction, or `None` if it was purged.
+    fn server_id_of(&mut self, gtid: Gtid) -> Result<Option<u32>, Error>;
 
     /// Looks for the dump tool and the client of this flavor.
     fn tools(&mut self, flavor: Flavor) -> Result<Tools, Error>;

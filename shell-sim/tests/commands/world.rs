@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use kingbus_binlog::Flavor;
-use kingbus_binlog::gtid::GtidSet;
+use kingbus_binlog::gtid::{Gtid, GtidSet};
 use kingbus_log::state::failover_state::Server as Address;
 use kingbus_mysql::{Io, SessionError};
 use kingbus_provision::{Cluster, Error, Task, Tools, World};
@@ -292,6 +292,14 @@ impl World for ModelWorld {
 
     fn archived(&mut self) -> Result<GtidSet, Error> {
         self.request(false, |_| Ok(GtidSet::new()))
+    }
+
+    fn server_id_of(&mut self, gtid: Gtid) -> Result<Option<u32>, Error> {
+        self.request(false, |fleet| {
+            let mut servers = fleet.servers.iter();
+            let origin = servers.find(|server| server.uuid() == gtid.tsid.uuid);
+            Ok(origin.map(|server| server.options.id.into()))
+        })
     }
 
     fn tools(&mut self, _: Flavor) -> Result<Tools, Error> {

@@ -54,6 +54,8 @@ pub struct CloneLogin {
     pub backup: String,
     /// The version of the server that it was taken from.
     pub server_version: String,
+    /// The GTID set that the backup has at least.
+    pub gtids: String,
     /// The plugins that the server needs, each with its library. That is empty for a built-in one.
     pub plugins: BTreeMap<String, String>,
     /// The values that its variables must have.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kingbus_harness::check::{assert_same_data, wait_same_executed};
+use kingbus_harness::check::{assert_same_data, follow, wait_same_executed};
 use kingbus_harness::load::{self, Load};
 use kingbus_harness::mysqld::{REPL, Server, Version};
 use kingbus_harness::wait;
@@ -63,6 +63,40 @@ fn clone_of_a_busy_replica_restores_and_makes_a_new_replica() {
     let settings =
         "SELECT CONCAT(@@event_scheduler, COUNT(*)) FROM performance_schema.persisted_variables";
     assert_eq!(spare.row(settings), Some("ON0".to_owned()));
+}
+
+#[test]
+fn slow_former_source_is_not_rebuilt_from_a_backup_without_its_transactions() {
+    let mut stage = stage("clone-former");
+    stage.back_up("");
+    stage.write(&["INSERT INTO shop.orders (item) VALUES ('jam')"]);
+    let promoted = recipient(&stage, "promoted", &[]);
+    follow(&promoted, &stage.cluster.ports());
+    wait_same_executed(&stage.source, &promoted);
+    promoted.run(&["STOP REPLICA", "RESET REPLICA ALL"]);
+    stage.source.run(&["SET GLOBAL super_read_only = ON"]);
+    let port = promoted.port().to_string();
+    wait::until("the promoted server is the source", || {
+        let set = ["source", "set", "--port", &port];
+        stage.node().command(&set, Some(REPL)).1.then_some(())
+    });
+    let mut former = std::mem::replace(&mut stage.source, promoted);
+    stage.write(&["INSERT INTO shop.orders (item) VALUES ('tea')"]);
+
+    let line = format!(
+        "replicas rebuild 127.0.0.1:{} --from-backup --yes",
+        former.port()
+    );
+    let before = orders(&former);
+    stage
+        .operator
+        .run(&line)
+        .expect(1, "Give it another server_id");
+    assert_eq!(orders(&former), before);
+    former.run(&["SET PERSIST server_id = 77"]);
+    let rebuilt = stage.operator.run_supervising(&line, &mut former);
+    rebuilt.expect(0, "is rebuilt, and replicates");
+    assert_same_data(&stage.source, &former);
 }
 
 #[test]

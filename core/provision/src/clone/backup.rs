@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use kingbus_base::sql::string_without_escapes as quoted;
+use kingbus_binlog::gtid::GtidSet;
 use kingbus_clone::RecordedClone;
 use kingbus_log::state::failover_state::Server;
 use kingbus_mysql::{Action, Observation, SessionError, Threads, on, printable};
@@ -49,6 +50,8 @@ const HELD: [(&str, &str, Option<&str>); 2] = [
 pub struct BackupDonor {
     pub name: String,
     pub server_version: String,
+    /// The copy has at least these.
+    pub gtids: GtidSet,
     pub plugins: BTreeMap<String, String>,
     pub settings: BTreeMap<String, String>,
     /// The node's MySQL port, as the server reaches it.

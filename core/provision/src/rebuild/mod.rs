@@ -20,6 +20,7 @@ use crate::attach::{self, Attach};
 use crate::channel::{Ca, on_each_channel};
 use crate::clone::{self, BackupDonor};
 use crate::error::{Error, Problem};
+use crate::history::gtids;
 use crate::inspection::Inspection;
 use crate::marker;
 use crate::plan::Plan;
@@ -207,6 +208,11 @@ impl Rebuild {
         plan: &mut Plan,
     ) -> Result<Origin<'_>, Error> {
         if let Some(backup) = &self.backup {
+            let discarded = target.discarded(world, &backup.gtids)?;
+            // With a conflicting ID, it gets a new one.
+            if !discarded.is_empty() && target.conflicting_id().is_none() {
+                return Err(target.problem(Problem::WouldDiscard(gtids(&discarded))));
+            }
             return Ok(Origin::Backup(backup));
         }
         let donor = donor::choose(world, target, self.donor.as_ref())?;

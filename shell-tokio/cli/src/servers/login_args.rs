@@ -114,6 +114,7 @@ pub(crate) fn backup_donor(client: &Client, backup: &str, node: Server) -> Resul
     Ok(BackupDonor {
         name: clone.backup,
         server_version: clone.server_version,
+        gtids: clone.gtids.parse()?,
         plugins: clone.plugins,
         settings: clone.settings,
         node,

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow};
-use kingbus_admin_api::binlog::all_replicas;
+use kingbus_admin_api::binlog::{Wanted, all_replicas};
 use kingbus_admin_api::endpoints;
 use kingbus_admin_api::headers::is_loopback;
 use kingbus_admin_api::source::{NewCandidate, NewComparison, Precheck, leaders_source};
@@ -17,7 +17,7 @@ use kingbus_api::schema::NameOrigin;
 use kingbus_api::states::SourceState;
 use kingbus_base::text::printable;
 use kingbus_binlog::Flavor;
-use kingbus_binlog::gtid::GtidSet;
+use kingbus_binlog::gtid::{Gtid, GtidSet};
 use kingbus_log::state::failover_state::Server;
 use kingbus_log::state::safeguards::DIFFERENCES_VERSION;
 use kingbus_mysql::{Io, SessionError};
@@ -283,6 +283,22 @@ impl World for ProvisionWorld {
             archived.union(&file.gtids);
         }
         Ok(archived)
+    }
+
+    fn server_id_of(&mut self, gtid: Gtid) -> Result<Option<u32>, Error> {
+        let wanted = Wanted {
+            at: Some(gtid.to_string()),
+            ..Wanted::default()
+        };
+        match self
+            .client()
+            .map_err(io)?
+            .get(&endpoints::TRANSACTION.query(&wanted))
+        {
+            Ok(place) => Ok(Some(place.server_id)),
+            Err(error) if error.code() == ErrorCode::Purged => Ok(None),
+            Err(error) => Err(io(error.into())),
+        }
     }
 
     fn tools(&mut self, flavor: Flavor) -> Result<Tools, Error> {

@@ -30,6 +30,7 @@ pub(crate) async fn clone_login(
     Ok(Json(CloneLogin {
         backup: backup.name.clone(),
         server_version: backup.server_version.clone().unwrap_or_default(),
+        gtids: backup.gtids.to_string(),
         plugins: recorded.plugins,
         settings: recorded.settings,
         user: login_name(&ticket.user(), port.config.borrow().stream_name()),
