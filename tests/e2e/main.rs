@@ -6,6 +6,7 @@ mod backups;
 mod changes;
 mod cli;
 mod cluster;
+mod endurance;
 mod failover;
 mod harness;
 mod mariadb;

@@ -13,7 +13,7 @@ mod impaired;
 mod integrity;
 mod operator_safety;
 mod ordinary_servers;
-mod randomized;
+pub(crate) mod randomized;
 mod switchover;
 mod upgrade;
 
@@ -67,7 +67,7 @@ fn assert_contains(text: &str, parts: &[&str]) {
 }
 
 /// Reads a number from the environment.
-fn setting(name: &str, default: u64) -> u64 {
+pub(crate) fn setting(name: &str, default: u64) -> u64 {
     std::env::var(name).map_or(default, |text| {
         text.parse().unwrap_or_else(|e| panic!("{name}: {e}"))
     })

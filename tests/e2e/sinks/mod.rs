@@ -34,7 +34,7 @@ pub(crate) fn words(line: &str) -> Vec<&str> {
 }
 
 /// Waits until a sink has stored the position of the last transaction, and has no snapshot left.
-fn wait_delivered(node: &Node, name: &str) {
+pub(crate) fn wait_delivered(node: &Node, name: &str) {
     wait::until("the sink has delivered everything", || {
         let status = node.status()?;
         let consumer = status["consumers"]

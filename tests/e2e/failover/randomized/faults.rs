@@ -75,7 +75,7 @@ enum LeaderChange {
 
 /// One fault, and what makes it worse.
 #[derive(Debug)]
-pub(super) struct Round {
+pub(crate) struct Round {
     fault: Fault,
     /// Each server loses its next reply to this statement.
     lost_reply: Option<&'static str>,
@@ -89,7 +89,7 @@ pub(super) struct Round {
 }
 
 impl Round {
-    pub(super) fn choose(random: &mut StdRng) -> Round {
+    pub(crate) fn choose(random: &mut StdRng) -> Round {
         use Outage::{Freeze, Kill, Partition, Shutdown};
         let outages = [
             Kill,
@@ -135,8 +135,12 @@ impl Round {
         }
     }
 
+    pub(crate) fn kills_a_node(&self) -> bool {
+        matches!(self.leader_change, Some(LeaderChange::Kill))
+    }
+
     /// Injects the faults. They have all ended when this returns.
-    pub(super) fn play(&self, set: &mut ReplicaSet, source: usize) {
+    pub(crate) fn play(&self, set: &mut ReplicaSet, source: usize) {
         if let Some(statement) = self.lost_reply {
             set.proxies
                 .iter()

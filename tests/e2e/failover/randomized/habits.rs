@@ -27,7 +27,7 @@ const ACKNOWLEDGEMENTS: &str = "rpl_semi_sync_source_wait_for_replica_count";
 const XA_CLIENT: u32 = 1002;
 
 #[derive(Debug)]
-pub(super) struct Habits {
+pub(crate) struct Habits {
     /// A global variable on every server.
     setting: Option<(&'static str, &'static str)>,
     /// Whether the candidates would wait for two semi-sync replicas.
@@ -40,7 +40,7 @@ pub(super) struct Habits {
 }
 
 /// The sessions of a round's habits.
-pub(super) struct Sessions {
+pub(crate) struct Sessions {
     _roots: Vec<Conn>,
     is_over: Arc<AtomicBool>,
     backup: Option<JoinHandle<()>>,
@@ -49,7 +49,7 @@ pub(super) struct Sessions {
 }
 
 impl Habits {
-    pub(super) fn choose(random: &mut StdRng) -> Habits {
+    pub(crate) fn choose(random: &mut StdRng) -> Habits {
         let duration = Duration::from_millis(random.random_range(500..8_000));
         Habits {
             setting: SETTINGS
@@ -66,7 +66,7 @@ impl Habits {
         }
     }
 
-    pub(super) fn begin(&self, set: &ReplicaSet, source: usize, round: u64) -> Sessions {
+    pub(crate) fn begin(&self, set: &ReplicaSet, source: usize, round: u64) -> Sessions {
         let roots = set
             .servers
             .iter()
@@ -104,7 +104,7 @@ impl Habits {
     }
 
     /// Ends everything but the idle sessions. The semi-sync replica count is left to kingbus.
-    pub(super) fn end(&self, set: &ReplicaSet, sessions: &mut Sessions) {
+    pub(crate) fn end(&self, set: &ReplicaSet, sessions: &mut Sessions) {
         sessions.is_over.store(true, Ordering::Relaxed);
         for (server, (name, _)) in set
             .servers
@@ -127,11 +127,11 @@ impl Habits {
 
 impl Sessions {
     /// Whether the XA client has stopped, so that a prepared transaction is no longer its own to finish.
-    pub(super) fn is_xa_over(&self) -> bool {
+    pub(crate) fn is_xa_over(&self) -> bool {
         self.xa_client.as_ref().is_none_or(JoinHandle::is_finished)
     }
 
-    pub(super) fn assert_stored(self, source: &Server) {
+    pub(crate) fn assert_stored(self, source: &Server) {
         let committed = self
             .xa_client
             .map(|client| client.join().expect("the XA client ends"));
@@ -166,7 +166,7 @@ fn write_with_xa(mut conn: Conn, first: u64, pause: Duration, is_over: &AtomicBo
 }
 
 /// Rolls back the prepared transactions, as a transaction manager does after a lost connection.
-pub(super) fn recover_xa(server: &Server, is_logged: bool) {
+pub(crate) fn recover_xa(server: &Server, is_logged: bool) {
     let mut conn = server.connect();
     let prepared: Vec<Row> = conn.query("XA RECOVER").unwrap_or_default();
     for xid in prepared

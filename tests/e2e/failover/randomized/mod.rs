@@ -5,9 +5,9 @@
 //! `FAILOVER_ROUNDS` sets the number of rounds. `FAILOVER_SEED` chooses the faults, but cannot repeat
 //! their timing.
 
-mod faults;
-mod habits;
-mod operator;
+pub(crate) mod faults;
+pub(crate) mod habits;
+pub(crate) mod operator;
 
 use std::time::{Duration, Instant};
 

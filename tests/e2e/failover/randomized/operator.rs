@@ -17,9 +17,27 @@ const POLL_PAUSE: Duration = Duration::from_millis(200);
 /// Alerts about the machine, which no fault of this test causes.
 const IGNORED: [&str; 1] = ["disk-nearly-full"];
 
-/// Waits until there is no alert, the source is the only writable server and uses semi-sync, and both
-/// other servers replicate and could take over. Returns the source.
+/// Like [`converge_or_diverged`], but rebuilds diverged servers by hand.
 pub(super) fn converge(set: &ReplicaSet, sessions: Option<&Sessions>) -> usize {
+    loop {
+        let at = match converge_or_diverged(set, sessions) {
+            Ok(source) => return source,
+            Err(at) => at,
+        };
+        eprintln!("  the operator rebuilds {}", set.address(at));
+        rebuild(set, &set.servers[at], &set.servers[set.source_index()]);
+        set.wait_status("the rebuilt server is accepted", |status| {
+            (diverged(set, status) != Some(at)).then_some(())
+        });
+    }
+}
+
+/// Waits until there is no alert, the source is the only writable server and uses semi-sync, and both
+/// other servers replicate and could take over. Returns the source, or a server that has to be rebuilt.
+pub(crate) fn converge_or_diverged(
+    set: &ReplicaSet,
+    sessions: Option<&Sessions>,
+) -> Result<usize, usize> {
     let source = set.wait_fenced("the servers converge", || {
         sleep(POLL_PAUSE);
         let status = set.status().filter(is_steady)?;
@@ -27,12 +45,7 @@ pub(super) fn converge(set: &ReplicaSet, sessions: Option<&Sessions>) -> usize {
         sessions.is_none_or(Sessions::is_xa_over).then_some(())?;
         recover_xa(&set.servers[source], true);
         if let Some(at) = diverged(set, &status) {
-            eprintln!("  the operator rebuilds {}", set.address(at));
-            rebuild(set, &set.servers[at], &set.servers[source]);
-            set.wait_status("the rebuilt server is accepted", |status| {
-                (diverged(set, status) != Some(at)).then_some(())
-            });
-            return None;
+            return Some(Err(at));
         }
         let is_ready = |at| {
             let candidate = set.candidate_in(&status, at);
@@ -44,8 +57,8 @@ pub(super) fn converge(set: &ReplicaSet, sessions: Option<&Sessions>) -> usize {
             && failover["failover_fence"] == "semi-sync"
             && (0..set.servers.len()).all(|at| at == source || is_ready(at))
             && set.writable() == [source];
-        has_converged.then_some(source)
-    });
+        has_converged.then_some(Ok(source))
+    })?;
     assert!(is_on(&set.servers[source], "rpl_semi_sync_source_enabled"));
     for server in &set.servers {
         wait_same_executed(&set.servers[source], server);
@@ -55,7 +68,7 @@ pub(super) fn converge(set: &ReplicaSet, sessions: Option<&Sessions>) -> usize {
             server.port()
         );
     }
-    source
+    Ok(source)
 }
 
 /// Returns a server that an alert calls diverged, once kingbus has fenced it.

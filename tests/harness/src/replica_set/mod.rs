@@ -77,12 +77,18 @@ impl ReplicaSet {
             true => Cluster::start_with_links(&scratch, layout.nodes),
             false => Cluster::start(&scratch, layout.nodes),
         };
-        let mut servers = vec![layout.versions.start_source(&scratch, FLAGS)];
+        ReplicaSet::with(scratch, cluster, layout, &[])
+    }
+
+    /// Like [`start`](Self::start), with running nodes, and more flags for the servers.
+    pub fn with(scratch: Scratch, cluster: Cluster, layout: Layout, flags: &[&str]) -> ReplicaSet {
+        let flags = [FLAGS, flags].concat();
+        let mut servers = vec![layout.versions.start_source(&scratch, &flags)];
         for at in 1..layout.servers {
             servers.push(layout.versions.start_candidate(
                 &scratch,
                 &format!("candidate{at}"),
-                FLAGS,
+                &flags,
             ));
         }
         let proxied = servers.iter().filter(|_| layout.proxied);
