@@ -12,8 +12,9 @@ pub fn for_stale_tables(
 ) -> String {
     if settings.outbox == Some(true) {
         return format!(
-            "Events may be missing. To send them again, run `kingbus sinks reset {sink} --after POSITION`. \
-             Then run `kingbus sinks ack {sink}`.\n"
+            "Events may be missing. To send them again, run `kingbus sinks reset {sink} --after POSITION` \
+             with a time or position from before they were written. The SCN above is only where that was \
+             noticed. Then run `kingbus sinks ack {sink}`.\n"
         );
     }
     if is_repairing {

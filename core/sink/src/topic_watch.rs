@@ -4,7 +4,7 @@
 //! An epoch knows the end of each partition. The log has only their sum, with which the next epoch compares.
 //! [`LastRecords`] finds the losses that later records hide.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -23,10 +23,14 @@ use crate::worker::Assignment;
 /// An epoch watches this many topics, including those that the log has no room for.
 pub const WATCHED_TOPICS_MAX: usize = 100_000;
 
+/// Precedes a fingerprint that stands for an unknown name. Kafka allows it in no name.
+const UNNAMED: char = '#';
+
 /// What the brokers have said about a table's topic.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TopicState {
     pub name: String,
+    /// Empty if it is not known.
     pub table: Arc<Name>,
     /// `None` if it does not exist.
     pub identity: Option<TopicIdentity>,
@@ -68,7 +72,7 @@ pub fn known_topics(config: &Config, stored: &Assignment, history: &History) -> 
     let Some(topics) = config
         .topics
         .as_ref()
-        .filter(|_| !stored.delivery.topics.is_empty())
+        .filter(|_| config.outbox.is_none() && !stored.delivery.topics.is_empty())
     else {
         return Vec::new();
     };
@@ -89,6 +93,32 @@ pub fn known_topics(config: &Config, stored: &Assignment, history: &History) -> 
             })
     });
     states.collect()
+}
+
+/// The topics that earlier epochs of an outbox have written to. Their names come from rows, and the log has
+/// only their fingerprints.
+#[derive(Debug)]
+pub struct OutboxTopics(BTreeSet<u32>);
+
+impl OutboxTopics {
+    /// Returns `None` if there are none.
+    pub fn of(config: &Config, stored: &Assignment) -> Option<OutboxTopics> {
+        let topics = &stored.delivery.topics;
+        (config.outbox.is_some() && !topics.is_empty())
+            .then(|| OutboxTopics(topics.keys().copied().collect()))
+    }
+
+    /// Takes the names of all topics in Kafka. Returns those to watch, and the reports of those that are gone.
+    pub fn find<'a>(mut self, names: impl Iterator<Item = &'a str>) -> [Vec<TopicState>; 2] {
+        let state = |name| TopicState {
+            name,
+            ..TopicState::default()
+        };
+        let found = names.filter(|name| self.0.remove(&fingerprint(name)));
+        let found = found.map(|name| state(name.to_owned())).collect();
+        let gone = self.0.iter().map(|name| state(format!("{UNNAMED}{name}")));
+        [found, gone.collect()]
+    }
 }
 
 impl TopicWatch {
@@ -235,7 +265,7 @@ impl Watched {
 
 fn mark(table: &Name, stored: &Assignment, config: &Config) -> Option<DeliveryChange> {
     let routing = config.stream.routing.as_ref().expect("a Kafka sink");
-    let tables = if routing.identifies(&table.0, &table.1) {
+    let tables = if !table.1.is_empty() && routing.identifies(&table.0, &table.1) {
         TableSet::Table(table.clone())
     } else {
         TableSet::All
@@ -249,5 +279,8 @@ fn mark(table: &Name, stored: &Assignment, config: &Config) -> Option<DeliveryCh
 }
 
 pub(crate) fn fingerprint(topic: &str) -> u32 {
-    Fingerprint::of(&topic) as u32
+    let unnamed = topic
+        .strip_prefix(UNNAMED)
+        .and_then(|number| number.parse().ok());
+    unnamed.unwrap_or_else(|| Fingerprint::of(&topic) as u32)
 }

@@ -3,9 +3,47 @@
 use std::thread::sleep;
 use std::time::Duration;
 
-use kingbus_harness::kafka::Broker;
+use kingbus_harness::kafka::{Broker, Isolation};
 
 use super::{run, stage_with_table, values_through, wait_delivered, words};
+
+#[test]
+fn slow_outbox_notices_what_happened_to_a_quiet_topic_while_it_was_stopped() {
+    let stage = stage_with_table("outbox-lost");
+    let mut broker = Broker::start(&stage.scratch, &[]);
+    stage.run(&[
+        "CREATE TABLE d.outbox (id SERIAL, aggregatetype TEXT, aggregateid TEXT, payload TEXT)",
+    ]);
+    let node = stage.node();
+    node.wait_output(&["schema"], "d.outbox");
+    let options = "--tables d.outbox --outbox --outbox-topic m.{aggregatetype} --create-topics";
+    run(
+        &stage,
+        &format!("sinks add events --kafka {} {options}", broker.address()),
+    );
+    let write = || {
+        stage.run(&["INSERT INTO d.outbox VALUES (NULL, 'order', '7', '{}')"]);
+        wait_delivered(node, "events");
+    };
+    write();
+    broker.save_disk(0);
+    write();
+
+    run(&stage, "sinks pause events");
+    broker.restore_disk(0);
+    run(&stage, "sinks resume events");
+    node.wait_output(&words("sinks show events"), "has lost records");
+    run(&stage, "sinks reset events --after earliest --yes");
+    wait_delivered(node, "events");
+    run(&stage, "sinks ack events");
+    assert_eq!(broker.raw_records("m.order", Isolation::Committed).len(), 3);
+    node.wait_output_without(&words("sinks show events"), "live", "stale");
+
+    run(&stage, "sinks pause events");
+    broker.delete_topic("m.order");
+    run(&stage, "sinks resume events");
+    node.wait_output(&words("sinks show events"), "was deleted");
+}
 
 #[test]
 fn slow_lost_records_are_noticed_although_others_have_their_offsets() {

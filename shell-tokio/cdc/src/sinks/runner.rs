@@ -15,7 +15,7 @@ use kingbus_platform::tasks::{Restarts, catch_panic};
 use kingbus_schema::History;
 use kingbus_sink::comparison::Swept;
 use kingbus_sink::worker::{Assignment, Facts, Input, Output, TICK_MS};
-use kingbus_sink::{Config, Worker, known_topics};
+use kingbus_sink::{Config, OutboxTopics, Worker, known_topics};
 use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, sleep};
 use tracing::warn;
@@ -278,12 +278,12 @@ async fn open(link: Link, claimed: Box<Assignment>) -> Result<Opened, Refusal> {
     let mut destination = Destination::new(&config, claimed.sink_id(), claimed.sequence())
         .await
         .map_err(Refusal::unavailable)?;
-    if let Some(kafka) = destination.kafka()
-        && let Ok(Some(history)) = streams.tracker.current(&streams.node).await
-    {
+    if let Some(kafka) = destination.kafka() {
+        let history = streams.tracker.current(&streams.node).await.ok().flatten();
+        let topics = known_topics(&config, &claimed, &history.unwrap_or_default());
         kafka
             .client
-            .watch(known_topics(&config, &claimed, &history))
+            .watch(topics, OutboxTopics::of(&config, &claimed))
             .await;
     }
     let client = format!("sink {name}");

@@ -269,6 +269,12 @@ impl Producer {
         metadata.map_err(|error| self.connector().explain(error.into()))
     }
 
+    /// Describes all topics that the account may see.
+    pub(super) fn all_metadata(&self) -> Result<Metadata, Error> {
+        self.keep_alive()?;
+        Ok(self.0.client().fetch_metadata(None, REQUEST_TIMEOUT)?)
+    }
+
     /// Fences the earlier producers with the same transactional ID, and ends their transaction.
     pub(super) fn init_transactions(&self, timeout: Duration) -> Result<(), FenceError> {
         let Err(error) = self.resume(timeout, || self.0.init_transactions(STEP)) else {

@@ -9,7 +9,7 @@ use kingbus_sink::comparison::TopicRecord;
 use kingbus_sink::kafka::{ErrorClass, Step, round_len};
 use kingbus_sink::worker::{FenceError, Input};
 use kingbus_sink::{
-    Batch, Failure, Guarantee, Outcome, Partition, Record, TopicIdentity, TopicState,
+    Batch, Failure, Guarantee, OutboxTopics, Outcome, Partition, Record, TopicIdentity, TopicState,
     with_last_records,
 };
 use tokio::sync::mpsc;
@@ -73,7 +73,8 @@ impl Session {
         Ok((reader.next_page()?, reader.has_expired))
     }
 
-    pub(super) fn watch(&mut self, topics: Vec<TopicState>) {
+    pub(super) fn watch(&mut self, topics: Vec<TopicState>, outbox: Option<OutboxTopics>) {
+        self.watch.outbox = outbox;
         topics
             .into_iter()
             .for_each(|topic| self.watch.include(topic));

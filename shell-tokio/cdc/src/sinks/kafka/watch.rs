@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use kingbus_sink::worker::Input;
-use kingbus_sink::{Record, TopicRole, TopicState, WATCHED_TOPICS_MAX, last_record};
+use kingbus_sink::{OutboxTopics, Record, TopicRole, TopicState, WATCHED_TOPICS_MAX, last_record};
+use rdkafka::metadata::MetadataTopic;
 use tokio::sync::mpsc;
 
 use super::client::{Producer, REQUEST_TIMEOUT};
@@ -24,6 +25,9 @@ pub(super) struct Watch {
     /// The names, in the order of their next checks.
     due: VecDeque<(Instant, String)>,
     checked: Instant,
+    /// Until their names have been looked up.
+    pub(super) outbox: Option<OutboxTopics>,
+    next_listing: Instant,
 }
 
 impl Watch {
@@ -33,6 +37,8 @@ impl Watch {
             topics: HashMap::new(),
             due: VecDeque::new(),
             checked: Instant::now(),
+            outbox: None,
+            next_listing: Instant::now(),
         }
     }
 
@@ -108,6 +114,9 @@ impl Watch {
     /// Checks the next topic, if that is due. Returns its name if it has changed.
     pub(super) fn check_next(&mut self, producer: &Producer) -> Option<String> {
         let now = Instant::now();
+        if self.outbox.is_some() && self.next_listing <= now {
+            self.find_outbox_topics(producer);
+        }
         let (_, name) = self
             .due
             .pop_front_if(|(due, _)| *due <= now && self.checked + PAUSE <= now)?;
@@ -115,6 +124,22 @@ impl Watch {
         self.checked = Instant::now();
         self.due.push_back((self.checked + INTERVAL, name.clone()));
         has_changed.then_some(name)
+    }
+
+    /// After an error, it is tried again.
+    fn find_outbox_topics(&mut self, producer: &Producer) {
+        let listed = producer.all_metadata();
+        self.next_listing = Instant::now() + INTERVAL;
+        let Some((metadata, outbox)) = listed.ok().and_then(|all| Some((all, self.outbox.take()?)))
+        else {
+            return;
+        };
+        let [found, gone] = outbox.find(metadata.topics().iter().map(MetadataTopic::name));
+        found.into_iter().for_each(|state| self.include(state));
+        for state in gone {
+            // It fails only if the sink is closing.
+            let _ = self.reports.blocking_send(Input::Topic(state));
+        }
     }
 
     /// Returns whether the topic has changed. After an error, the next check decides.
