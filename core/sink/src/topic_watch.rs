@@ -108,7 +108,7 @@ impl OutboxTopics {
             .then(|| OutboxTopics(topics.keys().copied().collect()))
     }
 
-    /// Takes the names of all topics in Kafka. Returns those to watch, and the reports of those that are gone.
+    /// Takes the names of all topics in Kafka. Returns those to watch, and reports of those that are gone.
     pub fn find<'a>(mut self, names: impl Iterator<Item = &'a str>) -> [Vec<TopicState>; 2] {
         let state = |name| TopicState {
             name,
