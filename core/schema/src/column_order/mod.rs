@@ -4,11 +4,14 @@
 //! But any DDL gives the table a new ID, as does an eviction from the server's table cache. So rows with a
 //! new ID wait until the source has shown the columns that the history has.
 
+#[cfg(test)]
+mod tests;
+
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::history::State;
-use super::lineage::folded;
-use super::{Definition, History, Name, Snapshot, SnapshotError, fold_case};
+use crate::history::State;
+use crate::lineage::folded;
+use crate::{Definition, History, Name, Snapshot, SnapshotError, fold_case};
 
 /// A stream that has asked for more tables than this forgets the answers. The node still has them.
 const ANSWERS_MAX: usize = 4_096;
@@ -288,128 +291,4 @@ fn has_moved(earlier: &Definition, present: &Definition) -> bool {
     let positions = BTreeMap::from_iter(column_names(present).into_iter().zip(0..));
     let mut earlier = column_names(earlier).into_iter().zip(0..);
     earlier.any(|(name, was)| positions.get(&name).is_some_and(|is: &usize| *is != was))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::merge::tests::{ddl, name, read, tracked};
-    use crate::{Scope, snapshot};
-
-    const BEFORE: &str = "id INT, name TEXT, ssn TEXT";
-    const SWAPPED: &str = "id INT, ssn TEXT, name TEXT";
-
-    /// A stream and its node, with a source that shows these tables.
-    struct Node {
-        history: History,
-        checked: CheckedOrders,
-        stream: StreamOrders,
-        source: Vec<(&'static str, &'static str)>,
-        reads: usize,
-    }
-
-    impl Node {
-        fn new() -> Node {
-            Node {
-                history: tracked(&[("t", BEFORE)]),
-                checked: CheckedOrders::default(),
-                stream: StreamOrders::default(),
-                source: vec![("t", BEFORE)],
-                reads: 0,
-            }
-        }
-
-        fn judge(&mut self, id: u64, number: u64) -> ColumnOrder {
-            self.history.until = self.history.until.max(number);
-            self.stream.judge(&name("t"), id, number);
-            while let Some(check) = self.stream.check(&self.history, |_| true) {
-                match self.checked.step(&self.history, &check, true) {
-                    OrderStep::Answer(answer) => self.stream.resolve(Some(answer)),
-                    OrderStep::Wait => self.stream.resolve(None),
-                    OrderStep::Read(names) => {
-                        self.reads += 1;
-                        let shown = snapshot::tests::read("*.*", Scope::All, &self.source);
-                        let began = self.history.until;
-                        if !(self.checked.compare(&self.history, &shown, &names, began)).is_empty()
-                        {
-                            read(&mut self.history, began, &self.source);
-                        }
-                    }
-                }
-            }
-            self.stream.judge(&name("t"), id, number)
-        }
-    }
-
-    #[test]
-    fn only_a_new_id_after_the_last_check_or_a_new_file_causes_a_read() {
-        let mut node = Node::new();
-        node.history.until = 20;
-        for (id, number, reads) in [(1, 11, 1), (2, 20, 1), (2, 30, 1), (3, 31, 2)] {
-            assert_eq!(node.judge(id, number), ColumnOrder::Confirmed);
-            assert_eq!(node.reads, reads);
-        }
-        assert!(node.stream.forget_ids());
-        node.source = vec![("t", SWAPPED)];
-        assert_eq!(node.judge(3, 32), ColumnOrder::Moved);
-    }
-
-    #[test]
-    fn each_unlogged_move_leaves_earlier_rows_in_doubt_for_all_nodes() {
-        let mut node = Node::new();
-        for (id, number, columns) in [(2, 20, SWAPPED), (3, 30, BEFORE)] {
-            node.source = vec![("t", columns)];
-            assert_eq!(node.judge(id, number), ColumnOrder::Moved);
-            assert_eq!(node.judge(id, number + 1), ColumnOrder::Confirmed);
-        }
-        for form in [4, 6] {
-            let mut other = Node::new();
-            other.history = node.history.reloaded(form);
-            assert_eq!(other.judge(3, 30), ColumnOrder::Moved);
-            assert_eq!(other.judge(3, 31), ColumnOrder::Confirmed);
-        }
-    }
-
-    #[test]
-    fn move_is_found_after_a_rename_of_the_table_and_logged_ddl_is_no_move() {
-        for (script, source, expected) in [
-            ("RENAME TABLE t TO U", ("U", SWAPPED), ColumnOrder::Moved),
-            ("RENAME TABLE t TO U", ("U", BEFORE), ColumnOrder::Confirmed),
-            (
-                "ALTER TABLE t MODIFY ssn TEXT AFTER id",
-                ("t", SWAPPED),
-                ColumnOrder::Confirmed,
-            ),
-            ("DROP TABLE t", ("other", BEFORE), ColumnOrder::Confirmed),
-            (
-                "ALTER TABLE t ADD b NOVELTY FIRST",
-                ("t", BEFORE),
-                ColumnOrder::Unchecked,
-            ),
-        ] {
-            let mut node = Node::new();
-            ddl(&mut node.history, 12, script);
-            node.source = vec![source];
-            assert_eq!(node.judge(1, 11), expected, "{script}");
-        }
-    }
-
-    #[test]
-    fn table_that_the_account_cannot_see_stays_unchecked() {
-        let (history, mut checked) = (tracked(&[("t", BEFORE)]), CheckedOrders::default());
-        let check = OrderCheck {
-            table: name("t"),
-            number: 10,
-            others: Vec::new(),
-        };
-        let names = BTreeSet::from([name("t")]);
-        let shown = snapshot::tests::read("`d`.`other`", Scope::All, &[]);
-        assert!(checked.compare(&history, &shown, &names, 10).is_empty());
-        assert_eq!(checked.step(&history, &check, true), OrderStep::Read(names));
-        assert!(
-            CheckedOrders::denial(&shown, &check)
-                .to_string()
-                .contains("GRANT REFERENCES")
-        );
-    }
 }
