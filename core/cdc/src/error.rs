@@ -43,6 +43,12 @@ pub enum TableError {
     )]
     ColumnsMoved { database: String, table: String },
     #[error(
+        "the binlog has no column names for {database}.{table}, and later DDL or a change of source keeps \
+         kingbus from confirming their order, so this change could show a hidden value under another name. \
+         To prevent this, set binlog_row_metadata = FULL"
+    )]
+    OrderLost { database: String, table: String },
+    #[error(
         "the binlog has no column names for {database}.{table}, and the source has not confirmed their \
          order, which column rules depend on. Check that the source is up, and that kingbus's account has \
          REFERENCES on the table"

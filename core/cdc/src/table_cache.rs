@@ -327,6 +327,10 @@ impl Tables {
         match schema.orders.judge(name, id, number) {
             ColumnOrder::Confirmed => Ok(()),
             ColumnOrder::Moved => Err(TableError::ColumnsMoved { database, table }),
+            ColumnOrder::Lost(unplaced) if self.scope.may_expose(name, logged, &unplaced) => {
+                Err(TableError::OrderLost { database, table })
+            }
+            ColumnOrder::Lost(_) => Ok(()),
             ColumnOrder::Unchecked => Err(TableError::OrderUnchecked { database, table }),
         }
     }

@@ -10,6 +10,7 @@ use std::ops::RangeInclusive;
 use kingbus_base::shared::{self, SharedMap};
 use serde::{Deserialize, Serialize};
 
+use super::column_order::placements::ALL;
 use super::cursor::Cursor;
 use super::filter::shadow;
 use super::history::State;
@@ -39,7 +40,7 @@ enum Rename {
     Table {
         old: Name,
     },
-    /// In lower case. [`MOVE`] has no names.
+    /// In lower case. Without a new name, it is [`MOVE`] or a [placement](Renames::note_placement).
     Column {
         old: String,
         new: String,
@@ -51,6 +52,12 @@ const MOVE: Rename = Rename::Column {
     old: String::new(),
     new: String::new(),
 };
+
+impl Rename {
+    fn is_rename(&self) -> bool {
+        !matches!(self, Rename::Column { new, .. } if new.is_empty())
+    }
+}
 
 /// The new names of tables by their old ones, in lower case, each with its first transaction.
 pub(crate) type Successors = BTreeMap<Name, Vec<(Name, u64)>>;
@@ -116,13 +123,48 @@ impl Renames {
         self.all.get(&(folded(table), MOVE)).copied().unwrap_or(0)
     }
 
+    /// Records that no later check can show where a column, or [`ALL`], was before transaction `number`. An
+    /// empty name stands for all tables, or all databases.
+    pub(crate) fn note_placement(&mut self, number: u64, table: &Name, column: &str) {
+        // Placements must not displace renames.
+        let (table, old) = if self.len() < RENAMES_MAX / 2 {
+            (folded(table), column.to_owned())
+        } else {
+            (Name::default(), ALL.to_owned())
+        };
+        let new = String::new();
+        self.all
+            .insert_mut((table, Rename::Column { old, new }), number);
+    }
+
+    /// Returns the columns with a placement after transaction `number`, each with the last one.
+    pub(crate) fn placements(
+        &self,
+        table: &Name,
+        number: u64,
+    ) -> impl Iterator<Item = (&str, u64)> {
+        self.of(table).filter_map(move |(rename, at)| match rename {
+            Rename::Column { old, new } if new.is_empty() && !old.is_empty() && at > number => {
+                Some((&**old, at))
+            }
+            Rename::Column { .. } | Rename::Table { .. } => None,
+        })
+    }
+
+    /// Returns a column's present and former names in lower case.
+    pub(crate) fn former_column_names(&self, table: &Name, column: &str) -> BTreeSet<String> {
+        self.former_names(table, u64::MAX).of_column(column)
+    }
+
     pub fn extend(&mut self, other: &Renames) {
         self.lineage.extend(&other.lineage);
         if self.all.is_empty() || self.shares_renames(other) || self.all == other.all {
             return self.all.clone_from(&other.all);
         }
         for ((table, rename), number) in other.all.iter() {
-            self.add(*number, table, rename.clone());
+            if rename.is_rename() {
+                self.add(*number, table, rename.clone());
+            }
         }
     }
 
@@ -262,7 +304,9 @@ impl Renames {
                 .filter(|(_, from)| *from > number)
                 .chain(parents)
             {
-                if let Rename::Column { old, new } = rename {
+                if let Rename::Column { old, new } = rename
+                    && rename.is_rename()
+                {
                     renamed_to.entry(old).or_default().push(new);
                 }
             }
@@ -287,7 +331,7 @@ impl Renames {
 
     /// Whether a table or one of its columns has ever been renamed.
     pub(crate) fn affect(&self, table: &Name) -> bool {
-        self.of(table).next().is_some()
+        self.of(table).any(|(rename, _)| rename.is_rename())
     }
 
     fn of<'a>(&'a self, table: &Name) -> impl Iterator<Item = (&'a Rename, u64)> + use<'a> {
@@ -410,8 +454,9 @@ impl History {
         self.renames = renames;
     }
 
-    /// Forgets the renames of tables that are gone, so that rotating tables do not displace others.
-    pub(crate) fn prune_renames(&mut self) {
+    /// Forgets the renames of tables that are gone, so that rotating tables do not displace others, and what
+    /// only the rows before transaction `number` need.
+    pub(crate) fn prune_renames(&mut self, number: u64) {
         if self.renames.len() < RENAMES_KEPT && self.renames.lineage.len() < ORIGINS_KEPT {
             return;
         }
@@ -420,8 +465,12 @@ impl History {
             .keys()
             .flat_map(|name| self.renames.former_names(name, u64::MAX).tables);
         let needed: BTreeSet<Name> = names.map(|name| folded(&name)).collect();
-        shared::retain(&mut self.renames.all, |(table, _), _| {
-            needed.contains(table)
+        shared::retain(&mut self.renames.all, |(table, rename), at| {
+            if rename.is_rename() {
+                needed.contains(table)
+            } else {
+                *at > number
+            }
         });
         self.renames.lineage.retain(|table| needed.contains(table));
     }

@@ -96,12 +96,53 @@ fn slow_move_is_found_while_no_stream_reads_and_outlasts_later_ddl() {
     run(&stage, "sinks resume s");
     node.wait_output(&["sinks", "show", "s"], "has moved columns of shop.users");
     run(&stage, "sinks set s --on-stale skipped=resnapshot");
+    wait_delivered(node, "s");
     assert!(
         !receiver
             .lock()
             .expect("no panic")
             .accepted
             .contains("hidden")
+    );
+}
+
+#[test]
+fn move_that_later_ddl_hides_is_refused_only_if_the_types_allow_a_leak() {
+    let stage = Stage::start("column-order-lost", 1, Versions::all(Version::V8_4), &[]);
+    stage.run(&["CREATE DATABASE shop"]);
+    let node = stage.node();
+    node.succeeds(&["schema", "snapshot"]);
+    let unlogged = "SET sql_log_bin = 0; ALTER TABLE shop.@ MODIFY ssn VARCHAR(50) AFTER id; \
+                    SET sql_log_bin = 1";
+    let scripts = [
+        (
+            "undone",
+            unlogged,
+            "ALTER TABLE shop.@ MODIFY ssn VARCHAR(50) AFTER name",
+        ),
+        ("narrowed", unlogged, "ALTER TABLE shop.@ DROP ssn"),
+        ("dropped", unlogged, "DROP TABLE shop.@"),
+        ("harmless", "DO 0", "ALTER TABLE shop.@ DROP age"),
+        ("last", "DO 0", "DO 0"),
+    ];
+    for (table, before, after) in scripts {
+        let script = format!(
+            "CREATE TABLE shop.@ (id INT PRIMARY KEY, name VARCHAR(50), ssn VARCHAR(50), age INT); {before}; \
+             INSERT INTO shop.@ (id, name, ssn) VALUES (1, 'name-@', 'hidden-@'); {after}"
+        );
+        stage.run(&Vec::from_iter(script.replace('@', table).split("; ")));
+    }
+    let replay =
+        "changes --after earliest --until latest --skip-errors --exclude-columns shop.*.ssn";
+    let lines = wait::until("the node has the last row", || {
+        Some(node.succeeds(&words(replay))).filter(|lines| lines.contains("name-last"))
+    });
+    assert!(!lines.contains("hidden-"), "{lines}");
+    assert!(lines.contains("name-harmless"), "{lines}");
+    assert_eq!(
+        lines.matches("from confirming their order").count(),
+        3,
+        "{lines}"
     );
 }
 

@@ -2,13 +2,17 @@
 //!
 //! A table map without names does not show that unlogged DDL has moved a column past another of its type.
 //! But any DDL gives the table a new ID, as does an eviction from the server's table cache. So rows with a
-//! new ID wait until the source has shown the columns that the history has.
+//! new ID wait until the source has shown the columns that the history has. If more DDL comes first, that
+//! may no longer show where [some columns](Unplaced) were.
 
+pub(crate) mod placements;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::RangeInclusive;
 
+pub use self::placements::Unplaced;
 use crate::history::State;
 use crate::lineage::folded;
 use crate::{Definition, History, Name, Snapshot, SnapshotError, fold_case};
@@ -20,21 +24,25 @@ const ANSWERS_MAX: usize = 4_096;
 const OTHERS_MAX: usize = 255;
 const NEIGHBORS_MAX: usize = 4_096;
 
+/// How many ranges of confirmed transactions a node remembers for a table.
+const RANGES_MAX: usize = 32;
+
 /// Whether the history's names apply to the columns of a table map.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ColumnOrder {
     Confirmed,
     /// Unlogged DDL has moved columns, perhaps before these rows were written.
     Moved,
+    /// No check can confirm the positions of these columns any more.
+    Lost(Unplaced),
     Unchecked,
 }
 
-/// What a node knows of a table's rows up to transaction `through`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// What a node knows of a table's rows, from those that it was asked about up to transaction `through`.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OrderAnswer {
+    order: ColumnOrder,
     through: u64,
-    /// The order is unknown for the rows before this transaction.
-    known_from: u64,
 }
 
 /// One stream's answers, each with the last table ID that it has confirmed.
@@ -51,10 +59,9 @@ impl StreamOrders {
     pub fn judge(&mut self, name: &Name, id: u64, number: u64) -> ColumnOrder {
         match self.answers.get_mut(name) {
             Some((_, confirmed)) if *confirmed == Some(id) => ColumnOrder::Confirmed,
-            Some((answer, _)) if number < answer.known_from => ColumnOrder::Moved,
             Some((answer, confirmed)) if number <= answer.through => {
-                *confirmed = Some(id);
-                ColumnOrder::Confirmed
+                *confirmed = Some(id).filter(|_| answer.order == ColumnOrder::Confirmed);
+                answer.order.clone()
             }
             Some(_) | None => {
                 let question = Some((name.clone(), number));
@@ -128,50 +135,80 @@ pub enum OrderStep {
     Wait,
 }
 
-/// The transaction up to which a node has checked each table.
+/// What a node has checked.
 #[derive(Debug, Default)]
 pub struct CheckedOrders {
-    through: BTreeMap<Name, u64>,
+    tables: BTreeMap<Name, Checked>,
+}
+
+#[derive(Debug, Default)]
+struct Checked {
+    /// The last check began after this transaction.
+    through: u64,
+    /// Whether that check found no such table, or could not parse its definition.
+    is_unreadable: bool,
+    /// The transactions that a check has followed with no DDL in between, oldest first.
+    confirmed: VecDeque<RangeInclusive<u64>>,
 }
 
 impl CheckedOrders {
-    /// Takes the node's current history. Without a source, only the moves that it has recorded count.
+    /// Takes the node's current history.
     pub fn step(&self, history: &History, check: &OrderCheck, has_source: bool) -> OrderStep {
-        if history.until < check.number {
+        let number = check.number;
+        if history.until < number {
             return OrderStep::Wait;
         }
-        let checked = |key: &Name| self.through.get(key).copied().unwrap_or(0);
-        let is_unchecked =
-            |key: &Name| history.now(key).known().is_some() && checked(key) < check.number;
-        let names = history.later_keys(&check.table, check.number);
-        let mut answer = OrderAnswer {
-            through: history.until,
-            known_from: (names.iter().map(|name| history.renames.last_move(name)))
-                .fold(0, u64::max),
-        };
-        if !has_source || check.number < answer.known_from {
-            answer.through = if has_source {
-                check.number
-            } else {
-                history.until
-            };
-            return OrderStep::Answer(answer);
+        let answer = |order, through| OrderStep::Answer(OrderAnswer { order, through });
+        let own = self.tables.get(&history.key(&check.table));
+        let mut confirmed = own.into_iter().flat_map(|own| &own.confirmed);
+        let next_confirmed = confirmed.find(|range| *range.end() >= number);
+        if let Some(range) = next_confirmed.filter(|range| range.contains(&number))
+            && history.renames.last_move(&check.table) <= number
+        {
+            return answer(ColumnOrder::Confirmed, *range.end());
         }
-        if names.iter().any(is_unchecked) {
-            let wanted = names
-                .iter()
-                .chain(&check.others)
-                .filter(|key| is_unchecked(key));
-            return OrderStep::Read(wanted.cloned().collect());
+
+        let keys = history.later_keys(&check.table, number);
+        let moves = keys.iter().map(|key| history.renames.last_move(key));
+        if let Some(moved) = moves.max().filter(|moved| *moved > number) {
+            return answer(ColumnOrder::Moved, moved - 1);
         }
-        for key in &names {
-            if history.now(key).known().is_some() {
-                answer.through = answer.through.min(checked(key));
+        let mut through = next_confirmed.map_or(history.until, |range| range.start() - 1);
+        let mut order = ColumnOrder::Confirmed;
+        if let Some((unplaced, until)) = history.unplaced(&keys, number) {
+            through = through.min(until - 1);
+            order = ColumnOrder::Lost(unplaced);
+        }
+        let lost = ColumnOrder::Lost(Unplaced::All);
+        if order == lost || !has_source {
+            return answer(lost, through);
+        }
+
+        // A check from before a rename was that of another table.
+        let changes = keys.iter().map(|key| history.changed_at(key));
+        let needed = changes.filter(|_| keys.len() > 1).fold(number, u64::max);
+        let is_known = |key: &Name| history.now(key).known().is_some();
+        let is_unchecked = |key: &Name| is_known(key) && self.through(key) < needed;
+        if keys.iter().any(is_unchecked) {
+            let wanted = keys.iter().chain(&check.others);
+            return OrderStep::Read(wanted.filter(|key| is_unchecked(key)).cloned().collect());
+        }
+        let mut is_shown = keys.iter().any(is_known);
+        for key in &keys {
+            if let Some(checked) = self.tables.get(key).filter(|_| is_known(key)) {
+                through = through.min(checked.through);
+                is_shown &= !checked.is_unreadable;
             } else if history.awaits(key, u64::MAX) {
                 return OrderStep::Wait;
+            } else {
+                is_shown &= !history.is_listed_unknown(key);
             }
         }
-        OrderStep::Answer(answer)
+        answer(if is_shown { order } else { lost }, through)
+    }
+
+    fn through(&self, key: &Name) -> u64 {
+        self.tables.get(key).map_or(0, |checked| checked.through)
     }
 
     /// Returns the tables that were written since their last check. Later DDL could hide a move in them, so
@@ -180,13 +217,14 @@ impl CheckedOrders {
         let written = history.coverage.written.iter();
         let keys = written.map(|(name, number)| (history.key(name), number));
         let unchecked = keys.filter(|(key, number)| {
-            self.through.get(key) < Some(number) && history.now(key).known().is_some()
+            self.through(key) < **number && history.now(key).known().is_some()
         });
         unchecked.map(|(key, _)| key).collect()
     }
 
     /// Compares a read of the tables `names`, which began after transaction `began`, with the current
-    /// history. Returns those that differ, which the history has to read again.
+    /// history, which must have all DDL up to the end of that read. Returns those that differ, which the
+    /// history has to read again.
     pub fn compare(
         &mut self,
         history: &History,
@@ -204,14 +242,16 @@ impl CheckedOrders {
                 Some((tracked, present)) if column_names(tracked) != column_names(present) => {
                     differing.insert(name.clone());
                 }
-                _ if is_visible || shown.tables.contains_key(name) => {
-                    self.through.insert(name.clone(), began);
+                both if is_visible || shown.tables.contains_key(name) => {
+                    let from = (history.changed_at(name)).max(history.renames.last_move(name));
+                    let checked = self.tables.entry(name.clone()).or_default();
+                    checked.record(from..=began, both.is_some());
                 }
                 _ => {}
             }
         }
-        if self.through.len() > history.tables.size() {
-            self.through
+        if self.tables.len() > history.tables.size() {
+            self.tables
                 .retain(|key, _| history.tables.contains_key(key));
         }
         differing
@@ -228,6 +268,22 @@ impl CheckedOrders {
     }
 }
 
+impl Checked {
+    fn record(&mut self, numbers: RangeInclusive<u64>, is_confirmed: bool) {
+        self.through = *numbers.end();
+        self.is_unreadable = !is_confirmed;
+        if !is_confirmed || numbers.is_empty() {
+            return;
+        }
+        self.confirmed
+            .retain(|earlier| earlier.start() < numbers.start());
+        if self.confirmed.len() == RANGES_MAX {
+            self.confirmed.pop_front();
+        }
+        self.confirmed.push_back(numbers);
+    }
+}
+
 impl History {
     /// Returns the key of a table, and those that it may have been renamed to after transaction `number`.
     fn later_keys(&self, name: &Name, number: u64) -> Vec<Name> {
@@ -239,13 +295,13 @@ impl History {
             return vec![key];
         }
         let later = self.renames.later_names(name, u64::MAX);
-        let (listed, cased): (Vec<_>, Vec<_>) = later
-            .into_iter()
-            .partition(|name| self.tables.contains_key(name));
-        let mut keys = BTreeSet::from_iter(listed.into_iter().chain([key]));
-        if cased.iter().any(|other| *other != folded(name)) {
-            let all = self.tables.keys();
-            keys.extend(all.filter(|key| cased.contains(&folded(key))).cloned());
+        let listed = later.iter().filter(|name| self.tables.contains_key(name));
+        let mut keys = BTreeSet::from_iter(listed.cloned().chain([key]));
+        if !self.folds_case {
+            let has_capitals = |text: &str| text.chars().any(char::is_uppercase);
+            let cased =
+                (self.tables.keys()).filter(|key| has_capitals(&key.0) || has_capitals(&key.1));
+            keys.extend(cased.filter(|key| later.contains(&folded(key))).cloned());
         }
         Vec::from_iter(keys)
     }

@@ -1,5 +1,7 @@
 //! Tests the checks of the column order with a stream, its node and a model of the source.
 
+use kingbus_binlog::scn::Scn;
+
 use super::*;
 use crate::merge::tests::{ddl, name, read, tracked};
 use crate::{Scope, snapshot};
@@ -77,28 +79,122 @@ fn each_unlogged_move_leaves_earlier_rows_in_doubt_for_all_nodes() {
     }
 }
 
+fn lost(columns: &[&str]) -> ColumnOrder {
+    let names = columns.iter().map(|name| name.to_string());
+    ColumnOrder::Lost(Unplaced::Columns(names.collect()))
+}
+
+const ALL_LOST: ColumnOrder = ColumnOrder::Lost(Unplaced::All);
+
 #[test]
-fn move_is_found_after_a_rename_of_the_table_and_logged_ddl_is_no_move() {
+fn ddl_before_the_check_leaves_the_columns_that_it_places_in_doubt() {
+    let swap = "RENAME TABLE t TO x, T TO t, x TO T";
     for (script, source, expected) in [
-        ("RENAME TABLE t TO U", ("U", SWAPPED), ColumnOrder::Moved),
-        ("RENAME TABLE t TO U", ("U", BEFORE), ColumnOrder::Confirmed),
         (
-            "ALTER TABLE t MODIFY ssn TEXT AFTER id",
-            ("t", SWAPPED),
+            "RENAME TABLE t TO U",
+            vec![("U", SWAPPED)],
+            ColumnOrder::Moved,
+        ),
+        (
+            "RENAME TABLE t TO U",
+            vec![("U", BEFORE)],
             ColumnOrder::Confirmed,
         ),
-        ("DROP TABLE t", ("other", BEFORE), ColumnOrder::Confirmed),
         (
-            "ALTER TABLE t ADD b NOVELTY FIRST",
-            ("t", BEFORE),
-            ColumnOrder::Unchecked,
+            swap,
+            vec![("t", BEFORE), ("T", SWAPPED)],
+            ColumnOrder::Moved,
+        ),
+        (
+            swap,
+            vec![("t", BEFORE), ("T", BEFORE)],
+            ColumnOrder::Confirmed,
+        ),
+        (
+            "ALTER TABLE t MODIFY name TEXT, ADD KEY k (id); ALTER TABLE t DROP KEY k",
+            vec![("t", BEFORE)],
+            ColumnOrder::Confirmed,
+        ),
+        (
+            "ALTER TABLE t MODIFY ssn TEXT AFTER name",
+            vec![("t", BEFORE)],
+            lost(&["ssn"]),
+        ),
+        (
+            "ALTER TABLE t RENAME COLUMN name TO n, RENAME u; ALTER TABLE u DROP N",
+            vec![("u", "id INT, ssn TEXT")],
+            lost(&["n", "name"]),
+        ),
+        (
+            "ALTER TABLE t RENAME COLUMN unlogged TO ssn",
+            vec![("t", SWAPPED)],
+            ALL_LOST,
+        ),
+        (
+            "DROP TABLE t; CREATE TABLE t (id INT, name TEXT, ssn TEXT)",
+            vec![("t", BEFORE)],
+            ALL_LOST,
+        ),
+        ("DROP DATABASE d", vec![], ALL_LOST),
+        ("ALTER TABLE T ENGINE InnoDB", vec![("T", BEFORE)], ALL_LOST),
+        (
+            "ALTER TABLE T ENGINE InnoDB",
+            vec![("t", "id NOVELTY")],
+            ALL_LOST,
         ),
     ] {
         let mut node = Node::new();
-        ddl(&mut node.history, 12, script);
-        node.source = vec![source];
+        node.history = tracked(&[("t", BEFORE), ("T", BEFORE)]);
+        for (number, text) in (12..).zip(script.split("; ")) {
+            ddl(&mut node.history, number, text);
+        }
+        node.history = node.history.reloaded(6);
+        node.source = source;
+        if node.source.iter().all(|(table, _)| *table != "T") {
+            node.source.push(("T", BEFORE));
+        }
         assert_eq!(node.judge(1, 11), expected, "{script}");
     }
+}
+
+#[test]
+fn check_before_the_ddl_still_counts_for_a_later_stream() {
+    let mut node = Node::new();
+    assert_eq!(node.judge(1, 11), ColumnOrder::Confirmed);
+    ddl(
+        &mut node.history,
+        13,
+        "ALTER TABLE t MODIFY ssn TEXT AFTER id",
+    );
+    node.source = vec![("t", SWAPPED)];
+    node.stream = StreamOrders::default();
+    assert_eq!(node.judge(1, 11), ColumnOrder::Confirmed);
+    assert_eq!(node.judge(2, 12), lost(&["ssn"]));
+    assert_eq!(node.judge(3, 14), ColumnOrder::Confirmed);
+}
+
+#[test]
+fn check_of_another_table_under_the_later_name_confirms_nothing() {
+    let mut node = Node::new();
+    node.history = tracked(&[("t", BEFORE), ("u", BEFORE)]);
+    let shown = snapshot::tests::read("*.*", Scope::All, &[("u", BEFORE)]);
+    let names = BTreeSet::from([name("u")]);
+    node.checked.compare(&node.history, &shown, &names, 11);
+    ddl(&mut node.history, 12, "RENAME TABLE t TO x, u TO t, x TO u");
+    node.source = vec![("t", BEFORE), ("u", SWAPPED)];
+    assert_eq!(node.judge(1, 11), ColumnOrder::Moved);
+}
+
+#[test]
+fn neither_a_new_source_nor_none_confirms_earlier_rows() {
+    let mut node = Node::new();
+    node.history.until = 11;
+    node.stream.judge(&name("t"), 1, 11);
+    let check = node.stream.check(&node.history, |_| true).expect("asked");
+    let step = node.checked.step(&node.history, &check, false);
+    assert!(matches!(step, OrderStep::Answer(answer) if answer.order == ALL_LOST));
+    node.history.continue_after(11, Scn::new(1, 11));
+    assert_eq!(node.judge(1, 11), ALL_LOST);
 }
 
 #[test]

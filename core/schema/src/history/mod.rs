@@ -18,6 +18,7 @@ use self::tables::Caches;
 pub(crate) use self::tables::States;
 use super::charsets::fold_case;
 use super::column::position;
+use super::column_order::placements::ALL;
 use super::coverage::Coverage;
 use super::cursor::Cursor;
 use super::cutovers::ShadowAlters;
@@ -185,6 +186,7 @@ impl History {
         renames.follow(number, &ddl);
         renames.follow_tables(number, &ddl, statement, self);
         self.renames = renames;
+        self.note_placements(number, &ddl);
         let may_be_temporary = self.logs_temporary_tables
             && statement.may_use_temporary_table
             && !matches!(ddl, Ddl::Drop(_) | Ddl::Create { like: None, .. });
@@ -214,6 +216,7 @@ impl History {
             }
             _ if statement.is_uncertain || may_be_temporary && ddl.database_kind().is_none() => {
                 for effect in ddl.effects() {
+                    self.renames.note_placement(number, &effect.table, ALL);
                     self.set(number, &effect.table, State::Unknown);
                     self.update_references(number, &effect.table, |_| None);
                 }
@@ -331,7 +334,12 @@ impl History {
                 Some(reference)
             });
         }
-        self.set(number, table, self.altered(table, alteration, statement));
+        let altered = self.altered(table, alteration, statement);
+        // It may refer to columns that unlogged DDL has renamed.
+        if altered.definition().is_none() {
+            self.renames.note_placement(number, table, ALL);
+        }
+        self.set(number, table, altered);
     }
 
     fn rename(&mut self, number: u64, from: &Name, to: &Name) {
@@ -348,6 +356,7 @@ impl History {
 
     /// Marks all tables unknown, because statements before this transaction may have been missed.
     pub(crate) fn forget_all(&mut self, number: u64) {
+        self.renames.note_placement(number, &Name::default(), ALL);
         self.reject_presumptions();
         self.set_incomplete();
         self.databases = Arc::default();

@@ -89,7 +89,7 @@ impl History {
                 }
             });
             self.prune_facts();
-            self.prune_renames();
+            self.prune_renames(number);
             self.prune_cascading();
             shared::retain(&mut self.caches.definitions, |_, definition| {
                 definition.strong_count() > 0

@@ -105,9 +105,10 @@ pub fn of_row_metadata(selection: &Selection, evidence: &Evidence) -> Option<Str
     let value = evidence.variables.get("binlog_row_metadata")?;
     (value != "FULL" && selection.has_column_rules()).then(|| {
         format!(
-            "The source has binlog_row_metadata = {value}, so column rules depend on the source to confirm \
-             the order of columns, and wait while it is down. Set it to FULL, as `kingbus source prepare` \
-             does."
+            "The source has binlog_row_metadata = {value}, so column rules depend on checks of the source. \
+             They wait while it is down, and can stop at DDL. They also miss a column that is moved and \
+             moved back with sql_log_bin = 0, which reveals hidden values. Set it to FULL, as `kingbus \
+             source prepare` does."
         )
     })
 }

@@ -107,10 +107,7 @@ impl Session<'_> {
             .take(Snapshot::of_tables(access.clone(), names))
             .await?;
         let mut compare = |history: &History| checked.compare(history, &snapshot, names, began);
-        if compare(&*tracker.required(node).await?).is_empty() {
-            return Ok(snapshot);
-        }
-        // The binlog that is still to come may have the DDL.
+        // The binlog that is still to come may have DDL that explains a difference, or has removed one.
         self.await_store().await?;
         let history = tracker.required(node).await?;
         let differing = compare(&history);
