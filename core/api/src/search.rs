@@ -57,4 +57,6 @@ pub struct FoundTransaction {
     pub server_id: u32,
     /// Whether the search was by time and nothing from before that time is stored.
     pub is_first: bool,
+    /// Whether it has only `BEGIN` and `COMMIT`.
+    pub is_empty: bool,
 }

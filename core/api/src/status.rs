@@ -52,6 +52,9 @@ pub struct Status {
     /// Absent if there are none.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub promoted_without: BTreeMap<String, GtidSet>,
+    /// Whether a new source has yet to be checked for skipped transactions. Absent if not.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub source_unchecked: bool,
     /// The UUID of each server that is known to differ from the source, by `HOST:PORT`. Absent if there are
     /// none.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]

@@ -19,6 +19,8 @@ pub struct Lookup {
     splitter: Splitter,
     before: GtidSet,
     transactions: u64,
+    /// How many statements the open transaction has had, unless it has had any other event after its GTID.
+    statements: Option<u32>,
 }
 
 impl Lookup {
@@ -29,6 +31,7 @@ impl Lookup {
             file,
             splitter: Splitter::default(),
             transactions: 0,
+            statements: None,
         }
     }
 
@@ -37,6 +40,12 @@ impl Lookup {
     pub fn take(&mut self, bytes: &[u8]) -> Result<Option<FoundTransaction>, Box<FileError>> {
         let mut found = None;
         self.splitter.take(bytes, |piece| {
+            if piece.begins().is_some() {
+                self.statements = Some(0);
+            } else if piece.offset == 0 {
+                let statements = self.statements.filter(|_| piece.head.kind == kind::QUERY);
+                self.statements = statements.map(|count| count.saturating_add(1));
+            }
             let Some(done) = piece
                 .transaction
                 .filter(|_| piece.commits && found.is_none())
@@ -61,6 +70,7 @@ impl Lookup {
                 committed_us: done.committed_us,
                 server_id: piece.head.server_id,
                 is_first: matches!(self.search_key, SearchKey::Time(_)) && self.transactions == 1,
+                is_empty: self.statements == Some(2) && done.gtid.tsid.domain().is_none(),
             });
             self.before.add(done.gtid);
             Ok(())

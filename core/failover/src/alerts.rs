@@ -85,7 +85,7 @@ impl Reconciler {
             all.extend(conflicts.take(CONFLICTS_MAX));
         }
         all.extend(readiness::mismatches(topology));
-        if topology.others().next().is_some()
+        if (topology.others().next().is_some() || !topology.replicas.is_empty())
             && let Some(text) = topology.inherited_difference(&source)
         {
             all.push((Kind::SourceDiffers, source.to_string(), text));

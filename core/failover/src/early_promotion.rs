@@ -29,8 +29,8 @@ impl Reconciler {
                 && !before.executed.is_empty()
                 && seen.executed.contains_set(&before.executed)
         };
-        let is_watched =
-            view.stream == Stream::Down && !view.is_in_maintenance(server) && !seen.is_mariadb();
+        let is_stopped = view.stream == Stream::Down || view.is_source_read_only;
+        let is_watched = is_stopped && !view.is_in_maintenance(server) && !seen.is_mariadb();
         let Some(before) = watch
             .seen
             .as_deref()
@@ -55,12 +55,13 @@ impl Reconciler {
             .union(&gained.minus(&view.applied.purged));
         // Ingest recognizes the skipped ones after a promotion.
         let purged = seen.purged.minus(&seen.executed.skipped(&seen.purged));
+        // The proposal is repeated until the log has it.
+        (watch.hand_applied).subtract(&view.safeguards().doubted(server));
         let hidden = watch.hand_applied.intersection(&purged);
         // Without `log_replica_updates`, a replica's binlog has none of what it applies.
         if hidden.is_empty() || !seen.is_on("log_replica_updates") {
             return;
         }
-        watch.hand_applied.subtract(&hidden);
         let result = ComparisonResult {
             different: [format!("{ROWS_OF}{hidden}")].into(),
             ..ComparisonResult::default()
@@ -135,6 +136,14 @@ impl<'a> Topology<'a> {
     /// Describes such a server. The text follows its address.
     pub(crate) fn early_promotion(&self, server: &Server) -> Option<String> {
         let missed = self.promoted_without(server)?;
+        if self.view.is_source(server) && missed.flavor() == Some(Flavor::MariaDb) {
+            return Some(format!(
+                "was promoted with a gtid_slave_pos that covers {}, which its binlog does not have. If \
+                 that changed none of your tables, confirm it with `kingbus source set --host {server} \
+                 --force`. Otherwise, add a new stream for that server.",
+                gtids(&missed)
+            ));
+        }
         if self.view.is_source(server) {
             return Some(format!(
                 "was promoted with an empty transaction or an entry in gtid_purged in place of {}, and \

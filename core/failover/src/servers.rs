@@ -75,7 +75,7 @@ pub(crate) struct Watch {
     pub(crate) mismatch: Option<Mismatch>,
     /// Whether this leader has seen a reset that is not in the log yet.
     pub(crate) was_reset: bool,
-    /// The stored transactions that it has gained without replication since the source went down.
+    /// The stored transactions that it has gained without replication since the source stopped taking writes.
     pub(crate) hand_applied: GtidSet,
     /// How it last verified the nodes. The log has this only once the upgrade is finalized.
     pub(crate) channel_ca: Option<ChannelCa>,

@@ -358,6 +358,14 @@ pub fn is_chunk(body: &[u8]) -> bool {
 }
 
 impl Chunk {
+    pub fn checksum_kind(&self) -> Checksum {
+        if self.checksum {
+            Checksum::Crc32
+        } else {
+            Checksum::None
+        }
+    }
+
     /// Parses everything except the events.
     pub fn parse(body: &[u8]) -> Result<Chunk, ChunkError> {
         if !is_chunk(body) {

@@ -1,6 +1,6 @@
-//! Finds the empty transactions that someone has committed on a MySQL server in place of another server's.
+//! Reads transactions from a MySQL server's binlog, to see which are empty and when it applied them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use bytes::BytesMut;
 use kingbus_binlog::event::{Checksum, FormatDescription, GtidEvent, Header, Query, kind};
@@ -18,10 +18,6 @@ const HEADER_BYTES_MAX: usize = 1 << 30;
 
 #[derive(Debug)]
 pub struct EmptyTransactionReader {
-    /// The stored original of this one is not empty, but a replication filter may have emptied its copy.
-    last: Gtid,
-    /// When that original was committed, or 0 before MySQL 8.0.
-    committed_us: u64,
     executed: GtidSet,
     unread: GtidSet,
     inbound: Inbound,
@@ -29,15 +25,22 @@ pub struct EmptyTransactionReader {
     /// The transaction that may yet be empty, and the server ID of its events.
     open: Option<(Gtid, u32)>,
     bytes: usize,
-    /// Replication keeps an event's server ID, so these identify the server that committed the originals.
-    origins: BTreeSet<u32>,
-    empty: BTreeMap<Gtid, u32>,
+    copies: Copies,
+}
+
+/// What a server's binlog shows of some transactions.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Copies {
+    /// The empty ones, by the server ID of their events.
+    pub empty: BTreeMap<u32, GtidSet>,
+    /// When the server committed the first of them all.
+    pub first_applied_us: Option<u64>,
 }
 
 /// Why an [`EmptyTransactionReader`] has finished with a connection.
 #[derive(Debug, PartialEq, Eq)]
 pub enum EmptySearch {
-    Found(GtidSet),
+    Found(Copies),
     /// Continue on a new one.
     Reconnect,
 }
@@ -47,24 +50,16 @@ impl EmptyTransactionReader {
     pub const SETUP: &str = "SET @master_binlog_checksum = @@GLOBAL.binlog_checksum, \
         @source_binlog_checksum = @@GLOBAL.binlog_checksum";
 
-    /// `wanted` are GTIDs that one server has committed, up to `last`.
-    pub fn new(
-        wanted: GtidSet,
-        last: Gtid,
-        committed_us: u64,
-        executed: GtidSet,
-    ) -> EmptyTransactionReader {
+    /// `executed` is the server's GTID set.
+    pub fn new(wanted: GtidSet, executed: GtidSet) -> EmptyTransactionReader {
         EmptyTransactionReader {
-            last,
-            committed_us,
             executed,
             unread: wanted,
             inbound: Inbound::new(HEADER_BYTES_MAX),
             checksum: Checksum::None,
             open: None,
             bytes: 0,
-            origins: BTreeSet::new(),
-            empty: BTreeMap::new(),
+            copies: Copies::default(),
         }
     }
 
@@ -97,25 +92,12 @@ impl EmptyTransactionReader {
                 }
             }
         }
-        Ok(Some(EmptySearch::Found(self.substitutes())))
-    }
-
-    fn substitutes(&self) -> GtidSet {
-        let is_substitute = |gtid: &Gtid, id: &u32| {
-            *gtid == self.last || !self.origins.is_empty() && !self.origins.contains(id)
-        };
-        let found = self
-            .empty
-            .iter()
-            .filter(|(gtid, id)| is_substitute(gtid, id));
-        found.map(|(gtid, _)| *gtid).collect()
+        Ok(Some(EmptySearch::Found(std::mem::take(&mut self.copies))))
     }
 
     fn close(&mut self, is_empty: bool) {
-        match self.open.take() {
-            Some((gtid, id)) if is_empty => drop(self.empty.insert(gtid, id)),
-            Some((_, id)) => drop(self.origins.insert(id)),
-            None => {}
+        if let Some((gtid, id)) = self.open.take().filter(|_| is_empty) {
+            self.copies.empty.entry(id).or_default().add(gtid);
         }
     }
 
@@ -135,17 +117,17 @@ impl EmptyTransactionReader {
                 // A transaction that is newer than `executed` would be sent again on a new connection.
                 self.executed.extend(begun.gtid);
                 self.bytes = event.len();
-                if gtid == Some(self.last)
-                    && self.committed_us != 0
-                    && begun.original_commit_timestamp == self.committed_us
-                {
-                    self.close(false);
+                if gtid.is_some() && begun.commit_timestamp != 0 {
+                    (self.copies.first_applied_us).get_or_insert(begun.commit_timestamp);
                 }
             }
             kind::QUERY if self.open.is_some() => {
-                let statement = Query::parse(event, self.checksum).ok()?.statement;
-                if statement != b"BEGIN" {
-                    self.close(statement == b"COMMIT");
+                let query = Query::parse(event, self.checksum).ok()?;
+                // MySQL 5.7 keeps the original's time, and logs the delay as the statement's duration.
+                let applied_s = head.timestamp.wrapping_add(query.seconds);
+                (self.copies.first_applied_us).get_or_insert(u64::from(applied_s) * 1_000_000);
+                if query.statement != b"BEGIN" {
+                    self.close(query.statement == b"COMMIT");
                 }
             }
             _ => {
@@ -166,17 +148,15 @@ fn next_len(input: &[u8]) -> usize {
 }
 
 #[test]
-fn empty_original_is_no_substitute_even_on_its_own_server() {
+fn empty_transaction_is_reported_with_its_commit_time() {
     let mut binlog = kingbus_fixtures::binlog::Binlog::new(true);
     binlog.committed_us = |_| Some(7);
     let gtid = binlog.begin();
     binlog.query("COMMIT");
-    for (stored_us, is_substitute) in [(7, false), (6, true), (0, true)] {
-        let executed = binlog.executed.clone();
-        let mut reader = EmptyTransactionReader::new(GtidSet::of(gtid), gtid, stored_us, executed);
-        for event in &binlog.stream {
-            reader.event(event).expect("a valid event");
-        }
-        assert_eq!(reader.substitutes().contains(&gtid), is_substitute);
+    let mut reader = EmptyTransactionReader::new(GtidSet::of(gtid), binlog.executed.clone());
+    for event in &binlog.stream {
+        reader.event(event).expect("a valid event");
     }
+    assert!(reader.copies.empty.values().eq([&GtidSet::of(gtid)]));
+    assert_eq!(reader.copies.first_applied_us, Some(7));
 }

@@ -42,13 +42,14 @@ pub mod settings;
 mod setup;
 pub mod spare;
 mod stored_binlog;
+mod substitutes;
 pub mod trust;
 mod window;
 
 pub use assembler::{Assembler, PREFIX_BYTES, WHOLE_EVENT_BYTES_MAX};
 pub use chunks::{FEW_BYTES, FEW_CHUNKS, UNCOMMITTED_BYTES_MAX};
 pub use client::{Client, ClientOutput, Reply, SESSION_SETUP};
-pub use empty_transaction::{EmptySearch, EmptyTransactionReader};
+pub use empty_transaction::{Copies, EmptySearch, EmptyTransactionReader};
 pub use header_reader::HeaderReader;
 pub use login_backoff::LoginBackoff;
 pub use previous_gtids::{History, HistoryMismatch};
@@ -56,6 +57,7 @@ pub use release::{Release, SECONDS_TIMEOUT_MS_MIN};
 pub use row_reader::RowReader;
 pub use session::{FIRST_EVENT_MS_MAX, GREETING_MS_MAX, Session};
 pub use stored_binlog::{StoredFile, number, raised};
+pub use substitutes::{SubstituteQuestion, SubstituteSearch, SubstituteStep};
 pub use window::Window;
 
 /// Timeout for opening a TCP connection to a server.

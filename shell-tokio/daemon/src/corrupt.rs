@@ -121,6 +121,7 @@ fn corrupt_status(node: u64, corruption: &Corruption, text: &str) -> Status {
         purged: Default::default(),
         abandonments: Vec::new(),
         promoted_without: Default::default(),
+        source_unchecked: false,
         differing_servers: Default::default(),
         scn: Default::default(),
         first_scn: Default::default(),

@@ -24,7 +24,7 @@ use kingbus_platform::os::TcpStream;
 use kingbus_platform::secret::Keys;
 use kingbus_platform::tasks::child;
 use kingbus_platform::tls::Stream;
-use kingbus_source::{EmptyTransactionReader, Failure, Input, Session, Settings};
+use kingbus_source::{Failure, Input, Session, Settings, SubstituteQuestion};
 use kingbus_sql_client::logins::Logins;
 use kingbus_sql_client::{CONNECT_TIMEOUT, unencrypted};
 use kingbus_store::node::handle::NodeHandle;
@@ -38,7 +38,7 @@ use self::connection::Connection;
 pub use self::failover::visit::inspect;
 use self::failover::{ConfigHandle, Tasks};
 pub use self::queries::test_connection;
-use self::queries::{fetch_facts, find_empty_transactions};
+use self::queries::{fetch_facts, find_substitutes};
 use self::spares::Spares;
 use self::stream::SourceStream;
 
@@ -72,8 +72,8 @@ pub struct Connector {
     running: Option<Running>,
     /// A second connection that queries the source's state.
     looking: Option<AbortOnDropHandle<()>>,
-    /// One that reads a transaction.
-    checking: Option<AbortOnDropHandle<()>>,
+    /// The search for empty transactions on a new source.
+    checking: Option<(Epoch, AbortOnDropHandle<()>)>,
     /// The previous connection, which another node may be taking over.
     leaving: Option<AbortOnDropHandle<()>>,
     spares: Spares,
@@ -100,6 +100,33 @@ impl Connector {
             spares: Spares::default(),
             tasks: Tasks::default(),
         }
+    }
+
+    fn check_empty(
+        &mut self,
+        epoch: Epoch,
+        source: SourceDefinition,
+        question: SubstituteQuestion,
+    ) {
+        if (self.checking.as_ref()).is_some_and(|(its, task)| *its == epoch && !task.is_finished())
+        {
+            return;
+        }
+        let (identity, inbox, node) =
+            (self.identity.clone(), self.inbox.clone(), self.node.clone());
+        let task = child(self.node.tasks.track(async move {
+            match find_substitutes(&identity, &node, &source, question).await {
+                Ok(empty) => drop(
+                    inbox
+                        .source(SourceInput::CheckedEmpty { epoch, empty })
+                        .await,
+                ),
+                Err(error) => {
+                    warn!("cannot check the new source for empty transactions, retrying: {error}")
+                }
+            }
+        }));
+        self.checking = Some((epoch, task));
     }
 
     /// Executes an effect without blocking. The connection runs on the caller's thread, the node's,
@@ -163,29 +190,8 @@ impl Connector {
             SourceEffect::CheckEmpty {
                 epoch,
                 definition,
-                gtids,
-                last,
-                executed,
-            } => {
-                let (identity, inbox) = (self.identity.clone(), self.inbox.clone());
-                self.checking = Some(child(self.node.tasks.track(async move {
-                    let reader =
-                        EmptyTransactionReader::new(gtids, last.gtid, last.committed_us, executed);
-                    match find_empty_transactions(&identity, &definition, reader).await {
-                        Ok(empty) => {
-                            let _ = inbox
-                                .source(SourceInput::CheckedEmpty { epoch, empty })
-                                .await;
-                        }
-                        Err(error) => {
-                            warn!(
-                                "cannot read {} from the new source, retrying: {error}",
-                                last.gtid
-                            )
-                        }
-                    }
-                })));
-            }
+                question,
+            } => self.check_empty(epoch, definition, *question),
             SourceEffect::Spare { id, order } => {
                 self.spares
                     .carry_out(id, order, &self.identity, &self.inbox, &self.node.tasks);

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use kingbus_api::facts::SourceFacts;
+use kingbus_api::refusal::ErrorCode;
 use kingbus_base::types::Epoch;
 use kingbus_binlog::Flavor;
 use kingbus_binlog::gtid::{GtidSet, Uuid};
@@ -11,8 +12,8 @@ use kingbus_platform::os;
 use kingbus_platform::secret::Keys;
 use kingbus_platform::tls::Stream;
 use kingbus_source::{
-    EmptySearch, EmptyTransactionReader, FIRST_EVENT_MS_MAX, Failure, HeaderReader, Input, Output,
-    Retry, Session,
+    Copies, EmptySearch, EmptyTransactionReader, FIRST_EVENT_MS_MAX, Failure, HeaderReader, Input,
+    Output, Retry, Session, SubstituteQuestion, SubstituteSearch, SubstituteStep,
 };
 use kingbus_sql_client::error::SqlFault;
 use kingbus_sql_client::{Options, SqlClient};
@@ -93,12 +94,36 @@ pub(crate) async fn fetch_header(
     fetched.map_err(|error| CloseReason::Lost(HeaderReader::failure(file, &error)))
 }
 
-/// Returns the reader's GTIDs that the source has as empty transactions.
-pub(crate) async fn find_empty_transactions(
+/// Returns the stored transactions that the source has only as empty ones.
+pub(crate) async fn find_substitutes(
+    identity: &Identity,
+    node: &NodeHandle,
+    source: &SourceDefinition,
+    question: SubstituteQuestion,
+) -> Result<GtidSet, Failure> {
+    let executed = question.executed.clone();
+    let mut search = SubstituteSearch::new(question);
+    loop {
+        match search.step() {
+            SubstituteStep::Find(key) => match node.find(key).await {
+                Ok(found) => search.stored(Some(found)),
+                Err(refusal) if refusal.code == ErrorCode::Purged => search.stored(None),
+                Err(refusal) => return Err(refusal.to_string().into()),
+            },
+            SubstituteStep::Read(gtids) => {
+                let reader = EmptyTransactionReader::new(gtids, executed.clone());
+                search.read(read_copies(identity, source, reader).await?);
+            }
+            SubstituteStep::Done(substitutes) => return Ok(substitutes),
+        }
+    }
+}
+
+async fn read_copies(
     identity: &Identity,
     source: &SourceDefinition,
     mut reader: EmptyTransactionReader,
-) -> Result<GtidSet, Failure> {
+) -> Result<Copies, Failure> {
     loop {
         let options = Options {
             timeout: Duration::from_millis(FIRST_EVENT_MS_MAX),
@@ -111,7 +136,7 @@ pub(crate) async fn find_empty_transactions(
         loop {
             client.receive().await?;
             match reader.receive(&mut client.input)? {
-                Some(EmptySearch::Found(empty)) => return Ok(empty),
+                Some(EmptySearch::Found(copies)) => return Ok(copies),
                 Some(EmptySearch::Reconnect) => break,
                 None => {}
             }

@@ -19,7 +19,7 @@ use super::{address, force};
 use crate::sinks::webhook::listen;
 
 /// Lets the source commit two transactions that no candidate gets, and returns their GTIDs.
-fn write_unreplicated(set: &ReplicaSet, proxy: &Proxy) -> String {
+pub(super) fn write_unreplicated(set: &ReplicaSet, proxy: &Proxy) -> String {
     set.servers[1].run_translated(&["STOP REPLICA IO_THREAD"]);
     proxy.set(Mode::Closed);
     set.servers[0].run(&[
@@ -330,7 +330,7 @@ fn loss_is_refused(ddl: &str) {
 }
 
 /// Commits an empty transaction for each GTID of a range, each in a file of its own.
-fn commit_by_hand(server: &Server, range: &str) {
+pub(super) fn commit_by_hand(server: &Server, range: &str) {
     let (uuid, numbers) = range.split_once(':').expect("a GTID");
     let (first, last) = numbers.split_once('-').unwrap_or((numbers, numbers));
     for number in first.parse::<u64>().expect("a number")..=last.parse().expect("a number") {
@@ -527,7 +527,9 @@ fn slow_empty_transactions_at_the_sources_address_need_a_decision() {
         // The markers will wait for kingbus too.
         promoted.run(&["SET GLOBAL rpl_semi_sync_source_enabled = ON"]);
         let set_source = format!("source set --host {} --user {REPL}", set.address(1));
-        operator.run(&format!("{set_source} --semi-sync --force"));
+        operator
+            .run(&format!("{set_source} --semi-sync --force"))
+            .expect(3, "has skipped the stored transactions");
         promoted.run(&["INSERT INTO shop.writes VALUES (1, 0, 0)"]);
         set.wait_alert("promoted-too-early", &missing);
 

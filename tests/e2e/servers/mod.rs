@@ -10,6 +10,7 @@ mod interruptions;
 mod prepare;
 mod readers;
 mod rebuild;
+mod skipped_transactions;
 mod tutorial;
 
 use kingbus_harness::check::wait_same_executed;

@@ -9,6 +9,8 @@ use super::{Checksum, EventError, HEADER_LEN, Header, kind};
 pub struct Query<'a> {
     /// The connection ID on the source.
     pub thread_id: u32,
+    /// How long after the event's timestamp it was logged. On a replica, that includes the lag.
+    pub seconds: u32,
     /// The statement's error code on the source, which a replica must reproduce; usually 0.
     pub error_code: u16,
     /// Status variables: session settings, each a code and a value.
@@ -36,7 +38,7 @@ impl<'a> Query<'a> {
 pub(super) fn parse_body(body: &[u8]) -> Option<Query<'_>> {
     let mut r = Reader::new(body);
     let thread_id = r.u32()?;
-    let _seconds = r.u32()?;
+    let seconds = r.u32()?;
     let schema_len = r.u8()?;
     let error_code = r.u16()?;
     let status_len = r.u16()?;
@@ -45,6 +47,7 @@ pub(super) fn parse_body(body: &[u8]) -> Option<Query<'_>> {
     let _nul = r.u8()?;
     Some(Query {
         thread_id,
+        seconds,
         error_code,
         status,
         schema,

@@ -4,7 +4,7 @@
 use kingbus_base::checksum::crc32c;
 use kingbus_base::types::{Index, Span, Term};
 use kingbus_base::version::{Unreadable, Version};
-use kingbus_binlog::event::{self, Checksum, FileFingerprint, Header};
+use kingbus_binlog::event::{self, FileFingerprint, Header};
 use kingbus_binlog::gtid::{Gtid, GtidSet};
 use raft_proto::eraftpb::{Entry, EntryType};
 use serde::{Deserialize, Serialize};
@@ -199,11 +199,7 @@ fn read_body(body: &[u8], supported_version: Version) -> Result<Read, Unreadable
 }
 
 fn last_nonempty(chunk: &Chunk, events: &[u8]) -> Option<(Gtid, u64)> {
-    let checksum = if chunk.checksum {
-        Checksum::Crc32
-    } else {
-        Checksum::None
-    };
+    let checksum = chunk.checksum_kind();
     let mut transactions = chunk.transactions.iter();
     let found =
         transactions.rfind(|one| chunk.part != Part::Whole || !one.is_empty(events, checksum));

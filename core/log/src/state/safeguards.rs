@@ -69,6 +69,10 @@ pub const MORE_TABLES: &str = "others";
 /// Starts the entry of a source that has applied stored transactions after its own, or not at all.
 pub const ROWS_OF: &str = "the rows of ";
 
+fn rows_of(entry: &str) -> Option<GtidSet> {
+    entry.strip_prefix(ROWS_OF)?.parse().ok()
+}
+
 /// The result of comparing a candidate with the source. Tables are named as `DATABASE.TABLE`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ComparisonResult {
@@ -148,8 +152,17 @@ impl Safeguards {
     /// belong: it has written them itself, or has retrieved them from a node.
     pub fn proves_order(&self, uuid: Uuid, retrieved: &GtidSet) -> bool {
         let names = self.differing_tables.values().flatten();
-        let mut late = names.filter_map(|name| name.strip_prefix(ROWS_OF)?.parse::<GtidSet>().ok());
+        let mut late = names.filter_map(|name| rows_of(name));
         late.all(|gtids| retrieved.contains_set(&gtids.minus(&gtids.of_uuid(uuid))))
+    }
+
+    /// Returns the stored transactions whose rows a server is already known to have missed, or may have.
+    pub fn doubted(&self, server: &Server) -> GtidSet {
+        let mut all = GtidSet::new();
+        for name in self.differing_tables.get(server).into_iter().flatten() {
+            all.union(&rows_of(name).unwrap_or_default());
+        }
+        all
     }
 
     pub(super) fn forget(&mut self, server: &Server) {
@@ -234,25 +247,15 @@ impl Applied {
         self.cluster_version >= DIFFERENCES_VERSION
     }
 
-    /// Records that a new source may have an empty transaction in place of the last stored one.
+    /// Records that a new source may have empty transactions in place of stored ones.
     pub(super) fn require_empty_check(&mut self, uuid: Uuid) {
         // A log from before cluster version 7 has only the source's own last transaction, which may be empty.
         let timed = self.last.filter(|last| last.committed_us != 0);
         let last = (self.last_nonempty)
             .or(timed.map(|last| LastNonempty::after(None, last.gtid, last.committed_us)));
-        let (Some(source), Some(LastNonempty { gtid, .. })) = (&self.catalog.source, last) else {
-            return;
-        };
-        if self.file_source == Some(uuid) || !self.stores_promotion_facts() {
-            return;
+        if last.is_some() && self.file_source != Some(uuid) && self.stores_promotion_facts() {
+            self.catalog.safeguards.unchecked_gtid = last;
         }
-        let (source, safeguards) = (source.server(), &self.catalog.safeguards);
-        // An operator who has forced this source knows that its rows may differ.
-        let is_known = safeguards.promoted_without.contains_key(&source)
-            || safeguards.differing_tables.contains_key(&source)
-            || self.abandoned().gtids.contains(&gtid);
-        let is_wanted = !is_known && !self.catalog.flavor().is_mariadb();
-        self.catalog.safeguards.unchecked_gtid = last.filter(|_| is_wanted);
     }
 
     /// Whether [`SafeguardChange::Identified`] would change anything.

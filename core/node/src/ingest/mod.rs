@@ -279,6 +279,7 @@ impl IngestHandler<'_> {
                 self.ingest.state = State::AwaitingApply(Box::new(facts));
             }
             SourceInput::Probed { epoch, mut facts } if self.ingest.is_current(epoch) => {
+                self.check_empty_if_due(&facts);
                 self.resolve(&mut facts);
                 let asked = self.ingest.probed_at;
                 self.record_latency((self.node.now.0 - asked.0) * TICK_MS);

@@ -190,7 +190,6 @@ impl IngestHandler<'_> {
         self.ingest.read_only = facts.read_only;
         self.record_source_gtids(facts);
         self.update_identity(facts);
-        self.check_empty_if_due(facts);
     }
 
     fn record_source_gtids(&mut self, facts: &SourceFacts) {

@@ -17,7 +17,6 @@ use kingbus_failover::{Task, TaskResult};
 pub use kingbus_log::DiskEffect;
 use kingbus_log::Done;
 use kingbus_log::members::Members;
-use kingbus_log::state::abandonment::LastNonempty;
 use kingbus_log::state::catalog::SourceDefinition;
 pub use kingbus_log::state::index::ListedFile;
 use kingbus_log::state::index::{BinlogFile, Checkpoint, Row};
@@ -165,15 +164,12 @@ pub enum SourceEffect {
     Permit { number: u64, is_granted: bool },
     /// For a spare connection.
     Spare { id: SpareId, order: SpareOrder },
-    /// Find out on a separate connection which of these GTIDs were committed on the source as empty
-    /// transactions. Reply with `CheckedEmpty`, unless that fails.
+    /// Run a search for substitutes on a separate connection, unless one of this epoch is still running.
+    /// Reply with `CheckedEmpty`, unless it fails.
     CheckEmpty {
         epoch: Epoch,
         definition: SourceDefinition,
-        gtids: GtidSet,
-        last: LastNonempty,
-        /// The source's GTIDs.
-        executed: GtidSet,
+        question: Box<kingbus_source::SubstituteQuestion>,
     },
 }
 

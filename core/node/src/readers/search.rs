@@ -469,6 +469,7 @@ impl SearchHandler<'_> {
                     committed_us: one.committed_us(events),
                     server_id: one.head(events).map_or(0, |head| head.server_id),
                     is_first: is_first && chunk.transactions.first() == Some(one),
+                    is_empty: part == Part::Whole && one.is_empty(events, chunk.checksum_kind()),
                     file: chunk.file.clone(),
                 });
                 match part {

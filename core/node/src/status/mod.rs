@@ -64,6 +64,7 @@ impl Reporter<'_> {
             promoted_without: (safeguards.promoted_without.iter())
                 .map(|(server, gtids)| (server.to_string(), gtids.clone()))
                 .collect(),
+            source_unchecked: safeguards.unchecked_gtid.is_some(),
             differing_servers: (safeguards.differing_uuids.iter())
                 .map(|(server, uuid)| (server.to_string(), *uuid))
                 .collect(),

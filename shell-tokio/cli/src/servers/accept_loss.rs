@@ -16,7 +16,6 @@ use kingbus_archive::Excerpt;
 use kingbus_base::text::printable;
 use kingbus_binlog::event::MAGIC;
 use kingbus_binlog::gtid::{Gtid, GtidSet};
-use kingbus_binlog::scn::Scn;
 use kingbus_log::state::consumers::ARCHIVE;
 use kingbus_log::state::failover_state::Server;
 use kingbus_provision::{Loss, candidate_address};
@@ -29,7 +28,7 @@ use crate::client::Client;
 use crate::client::node_args::NodeArgs;
 use crate::client::polling::Poll;
 use crate::client::remote_files::RemoteFile;
-use crate::status::{fetch_status, wait_until_streaming};
+use crate::status::{await_empty_check, fetch_status, wait_until_streaming};
 use crate::terminal::confirm::ConfirmArgs;
 use crate::terminal::interrupt::say_on_interrupt;
 use crate::terminal::output::{Incomplete, done};
@@ -99,35 +98,20 @@ impl AcceptLossArgs {
             )));
         }
         wait_for_markers(&client)?;
+        await_empty_check(&client)?;
         let text = format!("Replicating from {server}. {NEXT_STEPS}");
         done(&text, json!({ "abandoned": lost, "file": file }))
     }
 }
 
-/// Describes the transactions, and who has them. Fails if they could have changed the schema history.
+/// Describes the transactions, and who has them.
 fn describe(client: &Client, status: &Status, server: &Server, lost: &GtidSet) -> Result<String> {
-    let (first, last) = scn_range(client, lost)?;
-    let top = client.get(&endpoints::TOP.query(&TopQuery {
-        since: Some(format!("scn:{first}")),
-        until: Some(format!("scn:{last}")),
-        tables: None,
-        limit: Some(TABLES_SHOWN),
-    }))?;
-    let uncounted = top.uncounted.first().map(|one| &one.gtid);
-    if let Some(gtid) = uncounted.or(top.other_ddl.as_ref()) {
-        bail!(
-            "{gtid} is DDL or a statement-format write, which cannot be abandoned. Apply the missing \
-             transactions with `kingbus replicas catch-up {server} --force`, or add a new stream."
-        );
-    }
     let mut text = format!(
         "{server} is missing {} transaction(s): {lost}\n",
         lost.count()
     );
-    for table in &top.tables {
-        let name = format!("{}.{}", table.database, table.table);
+    for (name, [inserts, updates, deletes]) in count_rows(client, server, lost)? {
         let name = printable(&name);
-        let (inserts, updates, deletes) = (table.inserts, table.updates, table.deletes);
         writeln!(
             text,
             "  {name}: {inserts} inserted, {updates} updated, {deletes} deleted"
@@ -167,24 +151,45 @@ fn describe(client: &Client, status: &Status, server: &Server, lost: &GtidSet) -
     Ok(text + "Backups that contain them can no longer be restored.\n")
 }
 
-/// Returns the first and the last of these transactions. Later ones may be the new source's.
-fn scn_range(client: &Client, gtids: &GtidSet) -> Result<(Scn, Scn)> {
-    let mut ends = BTreeMap::new();
-    for (tsid, first, last) in gtids.ranges() {
-        ends.entry(tsid).or_insert([first, last])[1] = last;
-    }
-    let mut range = (Scn(u64::MAX), Scn(0));
-    for (tsid, numbers) in ends {
-        for gno in numbers {
+/// Returns the inserts, updates and deletes in each table. Fails if the transactions could have changed the
+/// schema history.
+fn count_rows(
+    client: &Client,
+    server: &Server,
+    lost: &GtidSet,
+) -> Result<BTreeMap<String, [u64; 3]>> {
+    let mut tables: BTreeMap<String, [u64; 3]> = BTreeMap::new();
+    for (tsid, first, last) in lost.ranges() {
+        let position = |gno| -> Result<String> {
             let wanted = Wanted {
                 gtid: Some(Gtid { tsid, gno }.to_string()),
                 ..Wanted::default()
             };
             let scn = client.get(&endpoints::TRANSACTION.query(&wanted))?.scn;
-            range = (range.0.min(scn), range.1.max(scn));
+            Ok(format!("scn:{scn}"))
+        };
+        let top = client.get(&endpoints::TOP.query(&TopQuery {
+            since: Some(position(first)?),
+            until: Some(position(last)?),
+            tables: None,
+            limit: Some(TABLES_SHOWN),
+        }))?;
+        let uncounted = top.uncounted.first().map(|one| &one.gtid);
+        if let Some(gtid) = uncounted.or(top.other_ddl.as_ref()) {
+            bail!(
+                "{gtid} is DDL or a statement-format write, which cannot be abandoned. Apply the missing \
+                 transactions with `kingbus replicas catch-up {server} --force`, or add a new stream."
+            );
+        }
+        for table in &top.tables {
+            let name = format!("{}.{}", table.database, table.table);
+            let [inserts, updates, deletes] = tables.entry(name).or_default();
+            *inserts += table.inserts;
+            *updates += table.updates;
+            *deletes += table.deletes;
         }
     }
-    Ok(range)
+    Ok(tables)
 }
 
 fn save(client: &Client, server: &Server, lost: &GtidSet) -> Result<PathBuf> {

@@ -19,6 +19,7 @@ use crate::client::node_args::NodeArgs;
 use crate::client::operation;
 use crate::client::response;
 use crate::client::{Client, note};
+use crate::status::await_empty_check;
 use crate::terminal::confirm::ask;
 use crate::terminal::interrupt::say_on_interrupt;
 use crate::terminal::output::{detail, done, message};
@@ -144,6 +145,9 @@ impl SwitchoverArgs {
             }
         };
         let text = operation::watch_operation(&client, &request, &show_step)? + &steps;
+        if self.force && !self.dry_run && !self.cancel {
+            await_empty_check(&client)?;
+        }
         done(&text, json!({ "dry_run": self.dry_run }))
     }
 

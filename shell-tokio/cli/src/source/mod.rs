@@ -303,7 +303,7 @@ fn set(client: &Client, source: &SourceArgs, force: bool, stall: &StallArgs) -> 
         let text = "The settings are saved, but replication has not started. See `kingbus status`.";
         bail!(Incomplete(text.to_owned()));
     }
-    Ok(())
+    status::await_empty_check(client)
 }
 
 /// Fails if `source set` would refuse these settings.

@@ -17,13 +17,14 @@ use kingbus_admin_api::source::{leaders_source, source_after};
 use kingbus_api::alert::Severity;
 use kingbus_api::standby;
 use kingbus_api::states::SourceState;
+use kingbus_log::state::failover_state::Server;
 use serde_json::json;
 
 use super::client::Client;
 use super::client::failure;
 use super::client::node_args::NodeArgs;
 use super::client::response;
-use super::terminal::output::{is_json, json_only, pretty, say};
+use super::terminal::output::{Incomplete, is_json, json_only, pretty, say};
 use crate::client::polling::Poll;
 use crate::terminal::warning::{Warning, warn};
 
@@ -32,6 +33,9 @@ const PAUSE: Duration = Duration::from_secs(2);
 
 /// Timeout and polling interval while waiting for a new source to stream.
 const STREAMING_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The check reads what a new source has applied since the former one's last commit.
+const EMPTY_CHECK_TIMEOUT: Duration = Duration::from_secs(120);
 const RETRY_TIMEOUT: Duration = Duration::from_secs(3);
 /// For about a second, the source can count kingbus's previous connection as another replica.
 const STANDBY_RECHECK_DELAY: Duration = Duration::from_secs(2);
@@ -204,6 +208,36 @@ pub(crate) fn wait_until_streaming(client: &Client) -> String {
             }
             (_, _) => poll.pause(),
         }
+    }
+}
+
+/// Waits until a new source has been checked for empty transactions in place of stored ones. Fails if it has
+/// any, or if the check does not end.
+pub(crate) fn await_empty_check(client: &Client) -> Result<()> {
+    let mut poll = Poll::start();
+    loop {
+        let status = fetch_status(client)?.status;
+        let source = leaders_source(&status);
+        let Some((host, port)) = source.host.clone().zip(source.port) else {
+            return Ok(());
+        };
+        let server = Server { host, port }.to_string();
+        if let Some(gtids) = status.promoted_without.get(&server) {
+            bail!(Incomplete(format!(
+                "kingbus replicates from {server}, but that server has skipped the stored transactions \
+                 {gtids}. Follow the alert promoted-too-early in `kingbus status`."
+            )));
+        }
+        if !status.source_unchecked || source.state != SourceState::Streaming {
+            return Ok(());
+        }
+        if poll.is_over(EMPTY_CHECK_TIMEOUT) {
+            bail!(Incomplete(format!(
+                "kingbus replicates from {server}, but is still checking it for skipped transactions. If it \
+                 finds any, `kingbus status` shows promoted-too-early."
+            )));
+        }
+        poll.pause();
     }
 }
 

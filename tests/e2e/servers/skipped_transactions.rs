@@ -1,0 +1,92 @@
+//! Tests that a promoted server is recognized if it has skipped a stored transaction, and applied later ones.
+
+use std::thread::sleep;
+use std::time::Duration;
+
+use kingbus_harness::check::wait_same_executed;
+use kingbus_harness::mysqld::{Server, Version};
+use kingbus_harness::proxy::Mode;
+
+use super::accept_loss::{commit_by_hand, write_unreplicated};
+use super::catch_up::{beside_a_tool, kill_source, promote};
+
+/// Commits a transaction, and returns its GTID.
+fn insert_one(source: &Server) -> String {
+    let before = source.executed();
+    source.run(&["INSERT INTO shop.items VALUES (9, 'butter')"]);
+    let subtract = format!("SELECT GTID_SUBTRACT(@@GLOBAL.gtid_executed, '{before}')");
+    source.row(&subtract).expect("a set")
+}
+
+#[test]
+fn slow_skip_is_found_however_much_the_server_has_applied_after_it() {
+    for version in [Version::V8_4, Version::V5_7] {
+        let (mut set, operator, _proxy) = beside_a_tool("skipped-early", version);
+        let (source, promoted) = (&set.servers[0], &set.servers[1]);
+        promoted.run_translated(&["STOP REPLICA"]);
+        let skipped = insert_one(source);
+        let inserts = (0..2_500).map(|n| format!("INSERT INTO shop.writes VALUES (NULL, {n}, 0)"));
+        let inserts = Vec::from_iter(inserts);
+        source.run(&Vec::from_iter(inserts.iter().map(String::as_str)));
+        // The last commit is then later than the originals of the others, but not than their copies.
+        sleep(Duration::from_secs(5));
+        source.run(&["INSERT INTO shop.items VALUES (4, 'salt')"]);
+        commit_by_hand(promoted, &skipped);
+        promoted.run_translated(&["START REPLICA"]);
+        wait_same_executed(source, promoted);
+        kill_source(&mut set);
+        promote(&set.servers[1]);
+        set.servers[1].run(&["INSERT INTO shop.items VALUES (5, 'oats')"]);
+        set.wait_alert("promoted-too-early", &format!("in place of {skipped},"));
+        operator
+            .run(&format!("source accept-loss {} --yes", set.address(1)))
+            .expect(0, "Replicating from");
+        set.wait_cleared(&["promoted-too-early", "source-differs"]);
+    }
+}
+
+#[test]
+fn slow_skip_is_found_although_later_transactions_are_missing_too() {
+    let (mut set, operator, proxy) = beside_a_tool("skipped-and-missing", Version::V8_4);
+    let (source, promoted) = (&set.servers[0], &set.servers[1]);
+    promoted.run(&["STOP REPLICA"]);
+    let skipped = insert_one(source);
+    source.run(&["INSERT INTO shop.items VALUES (4, 'salt')"]);
+    commit_by_hand(promoted, &skipped);
+    promoted.run(&["START REPLICA"]);
+    wait_same_executed(source, promoted);
+    let missing = write_unreplicated(&set, &proxy);
+    kill_source(&mut set);
+    promote(&set.servers[1]);
+    set.servers[1].run(&["INSERT INTO shop.items VALUES (5, 'oats')"]);
+    set.wait_alert("promoted-too-early", &missing);
+
+    let accept = format!("source accept-loss {}", set.address(1));
+    operator.run(&format!("{accept} --yes")).expect(
+        3,
+        &format!("has skipped the stored transactions {skipped}."),
+    );
+    operator
+        .run(&format!("{accept} --dry-run"))
+        .expect(0, "shop.items: 1 inserted");
+    operator.run(&format!("{accept} --yes")).expect(0, "");
+    set.wait_cleared(&["promoted-too-early", "source-differs"]);
+    let changes = operator.run("changes --after earliest --until latest --tables shop.items");
+    let changes = changes.expect(0, "salt").output;
+    assert!(!changes.contains("butter") && !changes.contains("milk"));
+}
+
+#[test]
+fn slow_gap_that_gtid_slave_pos_covers_is_found() {
+    let (mut set, _operator, proxy) = beside_a_tool("skipped-mariadb", Version::Maria10_11);
+    let (source, promoted) = (&set.servers[0], &set.servers[1]);
+    promoted.run_translated(&["STOP REPLICA"]);
+    proxy.set(Mode::Closed);
+    source.run(&["INSERT INTO shop.items VALUES (2, 'milk')"]);
+    let position: String = source.row("SELECT @@gtid_binlog_pos").expect("a position");
+    promoted.run(&[&format!("SET GLOBAL gtid_slave_pos = '{position}'")]);
+    kill_source(&mut set);
+    promote(&set.servers[1]);
+    set.servers[1].run(&["INSERT INTO shop.items VALUES (5, 'oats')"]);
+    set.wait_alert("promoted-too-early", &position);
+}
