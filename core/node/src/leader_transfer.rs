@@ -31,6 +31,8 @@ struct PendingTransfer {
     to: Option<NodeId>,
     /// The voters that have logged in to the source since the request, if that is required.
     logged_in: Option<Vec<NodeId>>,
+    /// Those that have, but could not take over yet. After an election, a health report may still be missing.
+    unready: Vec<NodeId>,
     deadline: Tick,
 }
 
@@ -89,6 +91,7 @@ impl TransferHandler<'_> {
             token,
             to,
             logged_in: needs_login.then(Vec::new),
+            unready: Vec::new(),
             deadline,
         });
         self.retry_requested();
@@ -97,6 +100,12 @@ impl TransferHandler<'_> {
     /// Handles a voter's report that it has logged in to the source.
     pub(crate) fn voter_logged_in(&mut self, voter: NodeId) {
         let is_ready = self.check_target(voter).is_ok();
+        if let Some(pending) = &mut self.transfer.pending
+            && !is_ready
+            && !pending.unready.contains(&voter)
+        {
+            pending.unready.push(voter);
+        }
         if let Some(pending) = &mut self.transfer.pending
             && pending.to.map_or(is_ready, |to| to == voter)
             && let Some(logged_in) = &mut pending.logged_in
@@ -206,6 +215,11 @@ impl TransferHandler<'_> {
 
     /// Retries a requested transfer, and starts one if the disk is stuck.
     pub(crate) fn tick(&mut self) {
+        if let Some(pending) = &mut self.transfer.pending {
+            for voter in std::mem::take(&mut pending.unready) {
+                self.voter_logged_in(voter);
+            }
+        }
         self.retry_requested();
         self.transfer_if_stuck();
     }
