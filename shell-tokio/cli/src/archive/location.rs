@@ -63,9 +63,19 @@ impl ArchiveArgs {
     }
 }
 
-/// Lists all backups, but only the newest binlog file.
+const NEWEST_FILES_MAX: usize = 8;
+
+/// Lists all backups, but only the newest binlog files.
 pub(crate) fn list_newest(bucket: &Bucket) -> Result<Contents> {
-    block_on(async { Ok(Manifests::default().update(&bucket.reopen()?, 1).await?) })
+    block_on(async {
+        let (mut manifests, bucket) = (Manifests::default(), bucket.reopen()?);
+        let contents = manifests.update(&bucket, 1).await?;
+        if !contents.all().files().is_empty() {
+            return Ok(contents);
+        }
+        // The leader may just have replaced that upload of the open file.
+        Ok(manifests.update(&bucket, NEWEST_FILES_MAX).await?)
+    })
 }
 
 pub(crate) fn list_backups(bucket: &Bucket) -> Result<Backups> {
