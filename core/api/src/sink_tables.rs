@@ -65,6 +65,7 @@ string_enum! {
         /// This and the following ones are from cluster version 7 on.
         Unlogged = "unlogged",
         Differs = "differs",
+        Unchecked = "unchecked",
     }
 }
 
@@ -214,6 +215,9 @@ impl StaleReason {
                 "the source has left it out of the binlog (binlog-do-db or binlog-ignore-db)"
             }
             StaleReason::Differs => "a verification has found that its topic differs",
+            StaleReason::Unchecked => {
+                "its topic could not be checked for lost records after an interruption"
+            }
             StaleReason::Unknown => "of a reason that this version does not know",
         }
     }

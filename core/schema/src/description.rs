@@ -1,6 +1,7 @@
 //! Describes a table to consumers, in DDL lines and in `GET /v1/schema`.
 
 use kingbus_api::schema::{ColumnDescription, KnownTable, TableDescription};
+use kingbus_api::sink_tables::TableSet;
 
 use super::history::State;
 use super::{Definition, History, Name, SourceTraits, fold_case, is_system_database};
@@ -26,6 +27,14 @@ impl History {
         column.is_some_and(|column| {
             self.lacks_column(name, column) && !self.may_have_had_column(is_it, column)
         })
+    }
+
+    /// Whether it has every selected table of a group.
+    pub fn lists_all(&self, group: &TableSet, selection: &Selection) -> bool {
+        let is_listed = |tables: &TableSet| {
+            self.is_complete || (tables.database()).is_some_and(|name| self.knows_all_of(name))
+        };
+        selection.within(group).iter().all(is_listed)
     }
 
     /// Whether a table is known to have a key that identifies its selected rows, or not to exist.

@@ -21,6 +21,10 @@ pub struct RecordCheck {
     pub table: Arc<Name>,
     /// By partition.
     pub records: BTreeMap<i32, ExpectedRecord>,
+    /// Set in the answer if the sink may not read the topic.
+    pub is_denied: bool,
+    /// Whether anything may have been written after those records without the sink's knowledge.
+    pub(crate) is_in_doubt: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -40,7 +44,8 @@ pub fn last_record(offset: u64, id: &[u8], value: &[u8]) -> LastRecord {
 }
 
 impl ExpectedRecord {
-    /// Takes the first record at or after its offset, committed or not. The partition must have that offset.
+    /// Takes the first committed record at or after its offset. The partition must have that offset. A record
+    /// whose commit marker is lost belongs to the next transaction, which may be aborted.
     pub fn is_lost(&self, found: Option<LastRecord>) -> bool {
         match found.filter(|found| found.offset < self.end) {
             Some(found) if found.offset == self.record.offset => found != self.record,
@@ -60,6 +65,8 @@ pub(crate) struct LastRecords {
     /// Those of the batch in flight, whose transaction may yet fail.
     acknowledged: Vec<(u32, i32, LastRecord)>,
     failed_batches: u64,
+    /// Whether the previous epoch has ended with nothing in flight.
+    was_released: bool,
     unstored: BTreeMap<(u32, i32), Option<LastRecord>>,
     /// The committed ones, until [`recent`](Self::recent) finds them in the log.
     recent: BTreeMap<(u32, i32), LastRecord>,
@@ -79,7 +86,7 @@ struct Topic {
 }
 
 impl LastRecords {
-    pub(crate) fn new(stored: &Delivery) -> LastRecords {
+    pub(crate) fn new(stored: &Delivery, was_released: bool) -> LastRecords {
         let mut topics = BTreeMap::<u32, Topic>::new();
         let records = stored.last_records.iter();
         for ((name, partition), record) in records.filter(|_| !injected(Bug::TopicEndsIgnored)) {
@@ -90,6 +97,7 @@ impl LastRecords {
             topics,
             acknowledged: Vec::new(),
             failed_batches: 0,
+            was_released,
             unstored: BTreeMap::new(),
             recent: BTreeMap::new(),
         }
@@ -133,16 +141,44 @@ impl LastRecords {
             let record = *record;
             Some((*partition, ExpectedRecord { record, end }))
         });
+        let records = BTreeMap::from_iter(records);
+        // A commit marker follows the record.
+        let has_grown = records.values().any(|one| one.end > one.record.offset + 2);
         let check = RecordCheck {
             topic: state.name.clone(),
             table: state.table.clone(),
-            records: records.collect(),
+            records,
+            is_denied: false,
+            is_in_doubt: has_grown || !self.was_released || self.failed_batches > 0,
         };
         if std::mem::replace(&mut topic.is_checking, true) {
             topic.next_check = Some(check);
             return None;
         }
         Some(check)
+    }
+
+    /// Whether this is the epoch's first news of a partition with records, of which the log has none.
+    pub(crate) fn is_unrecorded(&self, state: &TopicState) -> bool {
+        let topic = self.topics.get(&fingerprint(&state.name));
+        state.offsets.iter().any(|(partition, range)| {
+            let is_known = |topic: &Topic| {
+                topic.seen.contains(partition) || topic.records.contains_key(partition)
+            };
+            range.start > 0 && !topic.is_some_and(is_known)
+        })
+    }
+
+    /// Takes the last records that a comparison has read. Its repair need not write to every partition.
+    pub(crate) fn loaded(&mut self, topic: &str, records: BTreeMap<i32, LastRecord>) {
+        let name = fingerprint(topic);
+        let topic = self.topics.entry(name).or_default();
+        for (partition, record) in records {
+            if !topic.records.contains_key(&partition) {
+                topic.newer.entry(partition).or_insert(record);
+            }
+        }
+        self.adopt_newer(name);
     }
 
     /// A batch that has failed may have committed its first records.

@@ -51,5 +51,5 @@ pub use last_records::{ExpectedRecord, RecordCheck, last_record};
 pub use lease::{LEASE_MS, TRANSIT_MS_MAX};
 pub use position_record::with_last_records;
 pub use record::{Header, Partition, Record, RecordKind, Route};
-pub use topic_watch::{OutboxTopics, TopicIdentity, TopicState, WATCHED_TOPICS_MAX, known_topics};
+pub use topic_watch::{TopicIdentity, TopicState, UnnamedTopics, WATCHED_TOPICS_MAX, known_topics};
 pub use worker::Worker;

@@ -8,9 +8,10 @@ use std::collections::BTreeMap;
 
 use kingbus_api::sink_tables::{StaleReason, TableSet};
 use kingbus_api::stream_position::Job;
+use kingbus_log::state::delivery::DeliveryChange;
 use kingbus_log::state::stale_tables::{Mark, StaleTables};
 use kingbus_schema::filter::pattern_of;
-use kingbus_schema::{History, Selection, is_system_database};
+use kingbus_schema::{History, Name, Selection, is_system_database};
 
 use crate::{OnStale, Policy};
 
@@ -184,6 +185,41 @@ impl Repairs {
 }
 
 impl Automation<'_> {
+    /// Divides a group's mark among its tables if only those without a key keep it from being repaired.
+    pub(crate) fn split_group(&self, stale: &StaleTables) -> Option<DeliveryChange> {
+        let history = self.history?;
+        stale.marks().find_map(|(tables, mark)| {
+            let is_repaired =
+                |reason| self.policy.on_stale.action(tables, reason) == OnStale::Repair;
+            // A table that is gone would lose its mark.
+            if tables.table().is_some() || mark.may_hide_drop() || !mark.reasons().any(is_repaired)
+            {
+                return None;
+            }
+            let members = self.members(history, tables);
+            let to = Vec::from_iter(members.map(|name| TableSet::Table(name.clone())));
+            let is_worthwhile = history.lists_all(tables, self.selection)
+                && stale.has_room_for(&to)
+                && to.iter().any(|table| self.can_succeed(table, mark))
+                && !self.can_succeed(tables, mark);
+            is_worthwhile.then(|| DeliveryChange::Reduce {
+                tables: tables.clone(),
+                serial: mark.serial,
+                to,
+            })
+        })
+    }
+
+    fn members<'h>(
+        &self,
+        history: &'h History,
+        tables: &TableSet,
+    ) -> impl Iterator<Item = &'h Name> {
+        (history.names())
+            .filter(|name| tables.database().is_none_or(|database| database == name.0))
+            .filter(|name| !is_system_database(&name.0) && self.selection.wants(&name.0, &name.1))
+    }
+
     /// Whether a read in chunks can make these tables live.
     fn can_succeed(&self, tables: &TableSet, mark: &Mark) -> bool {
         let has_new_key_or_is_gone = mark.reasons().any(|reason| {
@@ -210,11 +246,7 @@ impl Automation<'_> {
         if let TableSet::Table(name) = tables {
             return has_key(name);
         }
-        let names = history.tables().map(|(name, _)| name);
-        names
-            .filter(|name| tables.database().is_none_or(|database| database == name.0))
-            .filter(|name| !is_system_database(&name.0) && self.selection.wants(&name.0, &name.1))
-            .all(has_key)
+        self.members(history, tables).all(has_key)
     }
 }
 
@@ -224,7 +256,7 @@ fn overlap(one: &TableSet, other: &TableSet) -> bool {
 
 #[test]
 fn table_that_is_always_stale_is_read_at_most_half_of_the_time() {
-    use kingbus_log::state::delivery::{Delivery, DeliveryChange};
+    use kingbus_log::state::delivery::Delivery;
 
     let mut delivery = Delivery::default();
     delivery.apply(DeliveryChange::Stale {

@@ -12,7 +12,7 @@ use kingbus_api::sink_tables::{StaleReason, TableSet};
 use kingbus_base::fingerprint::Fingerprint;
 use kingbus_base::injected::{Bug, injected};
 use kingbus_base::version::Version;
-use kingbus_log::state::delivery::{DeliveryChange, LastRecord, TOPICS_MAX};
+use kingbus_log::state::delivery::{DeliveryChange, LAST_RECORDS_MAX, LastRecord, TOPICS_MAX};
 use kingbus_schema::{History, Name};
 
 use crate::Config;
@@ -53,6 +53,9 @@ pub(crate) struct TopicWatch {
     topics: BTreeMap<u32, Watched>,
     stored_count: usize,
     last_records: LastRecords,
+    /// Whether the log was at its limits when the epoch began.
+    had_too_many_topics: bool,
+    had_too_many_partitions: bool,
 }
 
 /// What to store and to read back, after news about a topic.
@@ -95,17 +98,17 @@ pub fn known_topics(config: &Config, stored: &Assignment, history: &History) -> 
     states.collect()
 }
 
-/// The topics that earlier epochs of an outbox have written to. Their names come from rows, and the log has
-/// only their fingerprints.
+/// The topics that earlier epochs have written to, if their names come from rows, or there is no schema
+/// history. The log has only their fingerprints.
 #[derive(Debug)]
-pub struct OutboxTopics(BTreeSet<u32>);
+pub struct UnnamedTopics(BTreeSet<u32>);
 
-impl OutboxTopics {
+impl UnnamedTopics {
     /// Returns `None` if there are none.
-    pub fn of(config: &Config, stored: &Assignment) -> Option<OutboxTopics> {
+    pub fn of(config: &Config, stored: &Assignment, has_history: bool) -> Option<UnnamedTopics> {
         let topics = &stored.delivery.topics;
-        (config.outbox.is_some() && !topics.is_empty())
-            .then(|| OutboxTopics(topics.keys().copied().collect()))
+        ((config.outbox.is_some() || !has_history) && !topics.is_empty())
+            .then(|| UnnamedTopics(topics.keys().copied().collect()))
     }
 
     /// Takes the names of all topics in Kafka. Returns those to watch, and reports of those that are gone.
@@ -122,7 +125,8 @@ impl OutboxTopics {
 }
 
 impl TopicWatch {
-    pub(crate) fn new(claimed: &Assignment) -> TopicWatch {
+    /// `was_released` says that the previous epoch has ended with nothing in flight.
+    pub(crate) fn new(claimed: &Assignment, was_released: bool) -> TopicWatch {
         let delivery = &claimed.delivery;
         let topics = delivery.topics.iter().map(|(name, identity)| {
             let watched = Watched {
@@ -136,7 +140,9 @@ impl TopicWatch {
         TopicWatch {
             topics: topics.collect(),
             stored_count: delivery.topics.len(),
-            last_records: LastRecords::new(delivery),
+            last_records: LastRecords::new(delivery, was_released),
+            had_too_many_topics: delivery.topics.len() >= TOPICS_MAX,
+            had_too_many_partitions: delivery.last_records.len() >= LAST_RECORDS_MAX,
         }
     }
 
@@ -174,13 +180,51 @@ impl TopicWatch {
             }
         }
         if has_changed || self.last_records.is_truncated(state) {
-            changes.extend(mark(&state.table, stored, config));
+            changes.extend(mark(
+                &state.table,
+                StaleReason::TopicChanged,
+                stored,
+                config,
+            ));
             self.last_records.forget(&state.name);
             changes.extend(self.take_last_records(version));
+        }
+        if let Some(table) = self.beyond_the_log(state, known.is_some(), config) {
+            changes.extend(mark_unchecked(table, stored, config, version));
         }
         let watched = self.topics.get(&name);
         let check = watched.and_then(|watched| self.last_records.observe(state, &watched.ends));
         (changes, check)
+    }
+
+    /// Returns the table whose earlier records the log had no room for, or an empty name for any. Scheduled
+    /// verifications take the place of that.
+    fn beyond_the_log<'a>(
+        &mut self,
+        state: &'a TopicState,
+        is_known: bool,
+        config: &Config,
+    ) -> Option<&'a Name> {
+        static ANY: Name = (String::new(), String::new());
+        if config.policy.verify_interval_ms.is_some() {
+            None
+        } else if std::mem::take(&mut self.had_too_many_topics) {
+            Some(&ANY)
+        } else {
+            (self.had_too_many_partitions && is_known && self.last_records.is_unrecorded(state))
+                .then_some(&state.table)
+        }
+    }
+
+    /// Takes the last records that a comparison has read, and returns what to store.
+    pub(crate) fn loaded(
+        &mut self,
+        topic: &str,
+        records: BTreeMap<i32, LastRecord>,
+        version: Version,
+    ) -> Option<DeliveryChange> {
+        self.last_records.loaded(topic, records);
+        self.take_last_records(version)
     }
 
     /// Takes the answer to a check.
@@ -194,7 +238,9 @@ impl TopicWatch {
         let (has_lost, next) = self.last_records.checked(lost);
         let mut changes = Vec::new();
         if has_lost {
-            changes.extend(mark(&lost.table, stored, config));
+            changes.extend(mark(&lost.table, StaleReason::TopicChanged, stored, config));
+        } else if lost.is_denied && lost.is_in_doubt {
+            changes.extend(mark_unchecked(&lost.table, stored, config, version));
         }
         changes.extend(self.take_last_records(version));
         (changes, next)
@@ -263,14 +309,38 @@ impl Watched {
     }
 }
 
-fn mark(table: &Name, stored: &Assignment, config: &Config) -> Option<DeliveryChange> {
+/// Describes a mark for the server log.
+pub(crate) fn notice(tables: &TableSet, reason: StaleReason) -> String {
+    if reason == StaleReason::Unchecked {
+        return format!("cannot check the topic of {tables} for lost records, so it is stale");
+    }
+    format!(
+        "has found that the topic of {tables} was deleted, has lost records, or has more partitions. Reload \
+         any consumer that had read lost records"
+    )
+}
+
+fn mark_unchecked(
+    table: &Name,
+    stored: &Assignment,
+    config: &Config,
+    version: Version,
+) -> Option<DeliveryChange> {
+    mark(table, StaleReason::Unchecked, stored, config).filter(|_| version >= Version(7))
+}
+
+fn mark(
+    table: &Name,
+    reason: StaleReason,
+    stored: &Assignment,
+    config: &Config,
+) -> Option<DeliveryChange> {
     let routing = config.stream.routing.as_ref().expect("a Kafka sink");
     let tables = if !table.1.is_empty() && routing.identifies(&table.0, &table.1) {
         TableSet::Table(table.clone())
     } else {
         TableSet::All
     };
-    let reason = StaleReason::TopicChanged;
     (!config.policy.on_stale.omits(&tables, reason)).then_some(DeliveryChange::Stale {
         tables,
         reason,

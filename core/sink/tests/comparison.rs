@@ -82,7 +82,7 @@ impl Topic {
             key,
             value,
             sink,
-            has_id: true,
+            id: Some("1/1".into()),
         });
     }
 }

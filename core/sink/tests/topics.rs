@@ -245,3 +245,79 @@ fn changes_are_delivered_while_a_topic_is_loaded() {
     )));
     assert_eq!(node.resumptions, 1);
 }
+
+#[test]
+fn topic_that_cannot_be_read_back_is_stale_after_a_takeover() {
+    let mut node = Node::new(json!({ "kafka": "k" }));
+    start(&mut node);
+    write(&mut node, 1, 0, false);
+    start(&mut node);
+    report(&mut node, &[(0, 9..9), (1, 0..0)]);
+    let mut check = node.record_checks.pop().expect("a check");
+    check.records.clear();
+    check.is_denied = true;
+    node.step(Input::RecordsChecked(check));
+    node.wait(2_000);
+    assert_eq!(stale(&node), ["d.t unchecked"]);
+}
+
+#[test]
+fn partitions_that_the_log_has_no_room_for_are_stale_after_a_restart_unless_they_are_verified() {
+    let verified = json!({ "kafka": "k", "verify_interval": "24h" });
+    for (settings, partitions, is_stale) in [
+        (json!({ "kafka": "k" }), 1_000, false),
+        (json!({ "kafka": "k" }), 1_001, true),
+        (verified, 1_001, false),
+    ] {
+        let wide = |range: Range<u64>| {
+            let mut wide = state(&Vec::from_iter(
+                (0..partitions).map(|at| (at, range.clone())),
+            ));
+            wide.identity.as_mut().expect("it exists").partitions = partitions.cast_unsigned();
+            wide
+        };
+        let mut node = Node::new(settings);
+        start(&mut node);
+        let mut written = wide(0..1);
+        written.last_records = (0..partitions)
+            .map(|at| (at, last_record(0, b"id", b"row")))
+            .collect();
+        node.next_report = Some((written, false));
+        node.feed(vec![
+            Event::Change(row(ChangeKind::Upsert, 1, "1")),
+            boundary(1),
+        ]);
+        node.wait(5_000);
+        start(&mut node);
+        node.step(Input::Topic(wide(1..1)));
+        node.wait(2_000);
+        assert_eq!(stale(&node) == ["d.t unchecked"], is_stale, "{partitions}");
+    }
+}
+
+#[test]
+fn record_that_a_comparison_has_read_shows_a_second_loss() {
+    let mut node = Node::new(json!({ "kafka": "k", "repair": "compare" }));
+    node.is_load_slow = true;
+    start(&mut node);
+    write(&mut node, 1, 5, false);
+    report(&mut node, &[(0, 4..4), (1, 0..0)]);
+    assert!(node.log.stored().delivery.last_records.is_empty());
+    let job = Job {
+        tables: "d.t".to_owned(),
+        ..Job::default()
+    };
+    node.feed(vec![Event::Boundary {
+        scn: Scn(2),
+        progress: None,
+        milestones: vec![Milestone::JobStarted(job)],
+    }]);
+    node.step(Input::TopicLoaded(Ok(TopicState {
+        last_records: [(0, last_record(3, b"id", b"row"))].into(),
+        ..state(&[])
+    })));
+    node.wait(2_000);
+    start(&mut node);
+    report(&mut node, &[(0, 7..7), (1, 0..0)]);
+    assert_eq!(answer(&mut node, true), 3);
+}

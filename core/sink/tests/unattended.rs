@@ -1,5 +1,6 @@
 //! Tests what a worker does about stale tables without an operator.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use kingbus_api::sink_tables::{StaleReason, TableSet};
@@ -7,6 +8,7 @@ use kingbus_api::stream_position::Job;
 use kingbus_binlog::scn::Scn;
 use kingbus_cdc::event::Event;
 use kingbus_cdc::snapshot::Milestone;
+use kingbus_schema::{History, Statement};
 use kingbus_sink::worker::Facts;
 use serde_json::json;
 
@@ -123,4 +125,38 @@ fn status_record_follows_each_new_mark_even_if_it_is_ignored() {
         value["stale"][0]["scn"].as_u64()
     });
     assert_eq!(Vec::from_iter(scns), [None, Some(1), Some(2), None]);
+}
+
+#[test]
+fn table_without_a_key_does_not_hold_up_the_repair_of_its_group() {
+    let settings = json!({ "url": "http://d", "on_stale": "repair", "markers": true });
+    let mut history = History::default();
+    for text in [
+        "CREATE DATABASE d",
+        "CREATE TABLE t (id INT PRIMARY KEY)",
+        "CREATE TABLE log (line INT)",
+    ] {
+        let statement = Statement {
+            text: text.into(),
+            database: "d".into(),
+            ..Statement::default()
+        };
+        history.follow(1, &statement);
+    }
+    let mut node = Node::new(settings);
+    node.worker.inform(Facts {
+        has_query_server: true,
+        history: Some(Arc::new(history)),
+        ..Facts::default()
+    });
+    let mark = Event::Stale {
+        scn: Scn(1),
+        tables: TableSet::Database("d".to_owned()),
+        reason: StaleReason::Statement,
+    };
+    node.feed(vec![mark, boundary(1)]);
+    node.wait(8_000);
+    assert_eq!(stale(&node), ["d.log statement", "d.t statement"]);
+    let read = BTreeSet::from_iter(node.rereads.iter().map(String::as_str));
+    assert_eq!(read, ["`d`.`t`"].into());
 }

@@ -162,7 +162,7 @@ impl Destination {
             key: record.key.clone(),
             value: record.value.clone(),
             sink: sink.map(|(_, id)| id.clone()),
-            has_id: true,
+            id: Some(record.id.clone().into()),
         });
     }
 

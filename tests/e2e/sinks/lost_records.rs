@@ -3,8 +3,9 @@
 use std::thread::sleep;
 use std::time::Duration;
 
-use kingbus_harness::kafka::{Broker, Isolation};
+use kingbus_harness::kafka::{self, Broker, Isolation, Operation, Resource};
 
+use super::brokers::password_option;
 use super::{run, stage_with_table, values_through, wait_delivered, words};
 
 #[test]
@@ -43,6 +44,48 @@ fn slow_outbox_notices_what_happened_to_a_quiet_topic_while_it_was_stopped() {
     broker.delete_topic("m.order");
     run(&stage, "sinks resume events");
     node.wait_output(&words("sinks show events"), "was deleted");
+}
+
+#[test]
+fn slow_topic_that_the_sink_may_not_read_is_stale_only_after_an_unclean_stop() {
+    let mut stage = stage_with_table("kafka-unchecked");
+    let broker = Broker::shared();
+    let name = kafka::unique("s");
+    let topic = format!("{name}.d.t");
+    broker.create_topic(&topic, 1, &[]);
+    broker.grant(
+        "alice",
+        Resource::Topic(&format!("{name}.")),
+        &[Operation::Write],
+    );
+    let transactions = format!("kingbus-{name}-");
+    broker.grant(
+        "alice",
+        Resource::TransactionalId(&transactions),
+        &[Operation::Write],
+    );
+    let login = password_option(&stage, kafka::PASSWORD);
+    run(
+        &stage,
+        &format!(
+            "sinks add {name} --kafka {} --tables d.t --ddl=false --sasl-mechanism PLAIN \
+             --user alice {login}",
+            broker.sasl()
+        ),
+    );
+    for (id, value) in [(1, "first"), (2, "second")] {
+        run(&stage, &format!("sinks pause {name}"));
+        run(&stage, &format!("sinks resume {name}"));
+        stage.run(&[&format!("INSERT INTO d.t VALUES ({id}, '{value}')")]);
+        values_through(&broker, &topic, value);
+        wait_delivered(stage.node(), &name);
+    }
+    sleep(Duration::from_secs(3));
+    assert!(!stage.node().log().contains("cannot check the topic"));
+
+    stage.cluster.nodes[0].kill();
+    stage.cluster.nodes[0].start();
+    (stage.node()).wait_output(&["sinks", "show", &name], "could not be checked");
 }
 
 #[test]

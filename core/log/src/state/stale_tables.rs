@@ -111,6 +111,11 @@ impl StaleTables {
         }
     }
 
+    /// Whether these marks can be added without being merged.
+    pub fn has_room_for(&self, added: &[TableSet]) -> bool {
+        self.bytes() + bytes(added.iter()) <= BYTES_MAX
+    }
+
     pub fn read_of(&self, tables: &TableSet) -> Option<Read> {
         self.reads.get(tables).copied()
     }
@@ -232,17 +237,18 @@ impl StaleTables {
     }
 
     fn bytes(&self) -> usize {
-        let names = self
-            .marks
-            .keys()
-            .flat_map(|tables| [tables.database(), tables.table()]);
-        self.marks.len() * MARK_BYTES + names.flatten().map(str::len).sum::<usize>()
+        bytes(self.marks.keys())
     }
 
     fn next_serial(&mut self) -> u64 {
         self.last_serial += 1;
         self.last_serial
     }
+}
+
+fn bytes<'a>(marked: impl Iterator<Item = &'a TableSet>) -> usize {
+    let len = |name: Option<&str>| name.map_or(0, str::len);
+    (marked.map(|tables| MARK_BYTES + len(tables.database()) + len(tables.table()))).sum()
 }
 
 impl Reasons {

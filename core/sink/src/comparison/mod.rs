@@ -26,6 +26,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kingbus_api::sink_tables::{DifferenceKind, KeyDifference, TopicDifferences};
+use kingbus_log::state::delivery::LastRecord;
 use kingbus_schema::Name;
 
 pub use self::index::Scratch;
@@ -74,8 +75,8 @@ pub struct TopicRecord {
     pub value: Bytes,
     /// The value of [`SINK_HEADER`].
     pub sink: Option<Bytes>,
-    /// Whether it has the ID that all of kingbus's records have.
-    pub has_id: bool,
+    /// The ID that all of kingbus's records have.
+    pub id: Option<Bytes>,
 }
 
 /// The result of a part of the sweep.
@@ -139,6 +140,8 @@ pub struct Comparison {
     differences: TopicDifferences,
     /// The keys that the table does not have, and whose last record is another producer's.
     unexplained: u64,
+    /// The last record with an ID that the load has seen in each partition.
+    pub last_records: BTreeMap<i32, LastRecord>,
 }
 
 /// The indexes that the remaining records of a batch had before it was filtered.
@@ -170,6 +173,7 @@ impl Comparison {
             columns: Vec::new(),
             differences: TopicDifferences::default(),
             unexplained: 0,
+            last_records: BTreeMap::new(),
         }
     }
 
@@ -186,6 +190,10 @@ impl Comparison {
     /// Takes the topic's next records. Those of a partition must be in order.
     pub fn load(&mut self, records: &[TopicRecord], codec: &dyn Codec) -> Result<(), Error> {
         for record in records {
+            if let Some(id) = &record.id {
+                let last = crate::last_record(record.offset.cast_unsigned(), id, &record.value);
+                self.last_records.insert(record.partition, last);
+            }
             let meaning = Meaning::of(&record.value, &self.request.table, codec);
             let writer = Writer::of(record.sink.as_deref(), &self.sink);
             let may_be_row = meaning.may_be_row();
@@ -473,5 +481,5 @@ fn sent(row: Option<u64>) -> Entry {
 
 /// Whether a record is known to be another producer's.
 fn is_foreign(record: &TopicRecord, writer: Writer, meaning: Meaning) -> bool {
-    writer == Writer::OtherSink || meaning == Meaning::Undecodable && !record.has_id
+    writer == Writer::OtherSink || meaning == Meaning::Undecodable && record.id.is_none()
 }

@@ -21,7 +21,7 @@ const NEVER_IGNORED: [StaleReason; 8] = [
 ];
 
 /// These can lose or falsify the events of an outbox. What else happens to its table does not matter.
-const OF_EVENTS: [StaleReason; 8] = [
+const OF_EVENTS: [StaleReason; 9] = [
     StaleReason::Renamed,
     StaleReason::Statement,
     StaleReason::UnknownColumns,
@@ -29,6 +29,7 @@ const OF_EVENTS: [StaleReason; 8] = [
     StaleReason::Rejected,
     StaleReason::Skipped,
     StaleReason::TopicChanged,
+    StaleReason::Unchecked,
     StaleReason::Unlogged,
 ];
 

@@ -31,8 +31,8 @@ fn unwatched_topics(config: &Config, routing: &Routing, tables: &[KnownTable]) -
     let count = BTreeSet::from_iter(topics).len();
     (count >= TOPICS_MAX / 5 * 4 && config.policy.verify_interval_ms.is_none()).then(|| {
         Risk::Unguarded(format!(
-            "The sink has at least {} topics. After a restart, it notices lost records in only {TOPICS_MAX} \
-             of them. Set --verify-interval.",
+            "The sink has at least {} topics. From {TOPICS_MAX} on, it cannot check them after a restart, \
+             and all its tables become stale. Set --verify-interval.",
             TOPICS_MAX / 5 * 4
         ))
     })

@@ -15,13 +15,22 @@ use crate::repairs::Repairs;
 pub(super) struct Epoch {
     /// The sink as it was last observed in this epoch.
     claimed: Box<Assignment>,
-    /// Whether the sink has never sent anything.
-    is_new: bool,
+    start: Start,
     lease: Lease,
     is_renewing: bool,
     phase: Phase,
     /// Set once no further batch may start.
     end: Option<End>,
+}
+
+/// What has preceded an epoch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Start {
+    /// The sink has never sent anything.
+    New,
+    /// The previous epoch has ended with nothing in flight.
+    Released,
+    TakenOver,
 }
 
 #[derive(Debug)]
@@ -66,11 +75,11 @@ impl From<Refusal> for End {
 }
 
 impl Epoch {
-    pub(super) fn new(claimed: Box<Assignment>, is_new: bool) -> Epoch {
+    pub(super) fn new(claimed: Box<Assignment>, start: Start) -> Epoch {
         Epoch {
             lease: Lease::new(claimed.position.clone()),
             claimed,
-            is_new,
+            start,
             is_renewing: false,
             phase: Phase::Opening,
             end: None,
@@ -100,7 +109,7 @@ impl Epoch {
         match (input, &mut self.phase) {
             (Input::Proposed(result), _) => self.renewed(result, activity),
             (Input::Opened(config), Phase::Opening) => {
-                let pipeline = Pipeline::new(config?, stored, self.is_new, lease, now_ms);
+                let pipeline = Pipeline::new(config?, stored, self.start, lease, now_ms);
                 self.phase = Phase::Open(Box::new(pipeline));
             }
             (Input::Events(events), Phase::Open(pipeline)) => {
@@ -168,7 +177,14 @@ impl Epoch {
             Phase::Open(pipeline) if self.end.is_none() => {
                 pipeline.report_status(&self.claimed, facts, now_ms);
                 pipeline.send(&self.claimed, facts, &mut self.lease, now_ms, activity);
-                pipeline.repair(&self.claimed, facts, repairs, now_ms, activity);
+                pipeline.repair(
+                    &self.claimed,
+                    facts,
+                    repairs,
+                    &mut self.lease,
+                    now_ms,
+                    activity,
+                );
                 let has_records = pipeline.has_records(now_ms);
                 self.renew(has_records, now_ms, activity);
             }

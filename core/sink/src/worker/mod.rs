@@ -26,7 +26,7 @@ use tracing::debug;
 use self::activity::Activity;
 pub(crate) use self::activity::shortened;
 pub(crate) use self::epoch::End;
-use self::epoch::Epoch;
+use self::epoch::{Epoch, Start};
 use self::io::Step;
 pub use self::io::{Assignment, Facts, FenceError, Input, Output, Proposal, TICK_MS};
 use crate::lease::{Acknowledged, Ending, LEASE_MS, TRANSIT_MS_MAX};
@@ -217,8 +217,14 @@ impl Worker {
             .outputs
             .push_back(Output::Open(observed.clone()));
         self.repairs.restart_round(now_ms);
-        let is_new = before.sink.epoch == before.sink.reset && before.delivery.sequence == 0;
-        State::Holding(Box::new(Epoch::new(observed.clone(), is_new)))
+        let start = if before.sink.epoch == before.sink.reset && before.delivery.sequence == 0 {
+            Start::New
+        } else if before.sink.holder.is_none() {
+            Start::Released
+        } else {
+            Start::TakenOver
+        };
+        State::Holding(Box::new(Epoch::new(observed.clone(), start)))
     }
 
     fn hold(&mut self, mut epoch: Box<Epoch>, now_ms: u64) -> State {

@@ -9,6 +9,7 @@ use kingbus_log::state::delivery::{Delivery, DeliveryChange};
 use tracing::debug;
 
 use super::activity::{Activity, shortened};
+use super::epoch::Start;
 use super::producer::Producer;
 use super::{Assignment, End, Facts, FenceError, Output};
 use crate::comparison::{ReadError, Swept};
@@ -18,7 +19,7 @@ use crate::queue::{Next, Queue};
 use crate::reads::Reads;
 use crate::repairs::{Automation, Repairs};
 use crate::status_records::StatusRecords;
-use crate::topic_watch::{Consequences, TopicWatch};
+use crate::topic_watch::{self, Consequences, TopicWatch};
 use crate::{Config, OnReject, OnStale, Outcome, Record, RecordCheck, TopicState};
 
 /// A sink that has nothing to send has recovered once it has run for this long.
@@ -50,7 +51,7 @@ impl Pipeline {
     pub(super) fn new(
         config: Arc<Config>,
         claimed: &Assignment,
-        is_new: bool,
+        start: Start,
         lease: &mut Lease,
         now_ms: u64,
     ) -> Pipeline {
@@ -59,10 +60,10 @@ impl Pipeline {
         if claimed.delivery.ignores_stale != ignores_stale {
             lease.add(DeliveryChange::IgnoreStale(ignores_stale));
         }
-        let reads = Reads::new(config.clone(), claimed, is_new);
+        let reads = Reads::new(config.clone(), claimed, start == Start::New);
         Pipeline {
             was_topic_known: false,
-            topics: TopicWatch::new(claimed),
+            topics: TopicWatch::new(claimed, start != Start::TakenOver),
             status: StatusRecords::default(),
             intake: Intake::new(config.clone(), claimed, reads),
             queue: Queue::new(&config),
@@ -142,11 +143,15 @@ impl Pipeline {
         lease: &mut Lease,
         activity: &mut Activity,
     ) -> Result<(), End> {
-        let result = without_outage(result)?;
-        if let Ok(state) = &result
+        let mut result = without_outage(result)?;
+        if let Ok(state) = &mut result
             && self.was_topic_known
         {
+            let records = std::mem::take(&mut state.last_records);
             self.observe_topic(state, stored, facts, lease, activity)?;
+            if let Some(change) = self.topics.loaded(&state.name, records, facts.version) {
+                lease.add(change);
+            }
         }
         self.intake.reads().topic_loaded(result.map(drop));
         self.intake.resume(stored, &mut self.queue);
@@ -204,12 +209,9 @@ impl Pipeline {
         activity.outputs.extend(check.map(Output::CheckRecords));
         let mut is_stale = false;
         for change in changes {
-            if let DeliveryChange::Stale { tables, .. } = &change {
+            if let DeliveryChange::Stale { tables, reason, .. } = &change {
                 is_stale = true;
-                activity.warn(&format!(
-                    "has found that the topic of {tables} was deleted, has lost records, or has more \
-                     partitions. Reload any consumer that had read lost records"
-                ));
+                activity.warn(&topic_watch::notice(tables, *reason));
             }
             lease.add(change);
         }
@@ -439,6 +441,7 @@ impl Pipeline {
         stored: &Assignment,
         facts: &Facts,
         repairs: &mut Repairs,
+        lease: &mut Lease,
         now_ms: u64,
         activity: &mut Activity,
     ) {
@@ -464,6 +467,9 @@ impl Pipeline {
         let is_busy = self.intake.is_waiting() || self.queue.is_retrying();
         if is_reading || is_busy || unfinished != self.intake.jobs() {
             return;
+        }
+        if let Some(change) = automation.split_group(stale) {
+            lease.add(change);
         }
         let jobs = repairs.next_round(stale, &stored.job_tables(), &automation, now_ms);
         if !jobs.is_empty() {

@@ -88,6 +88,7 @@ impl Sinks {
         let Request { topic, table, .. } = &read_back.request;
         let state = TopicState {
             offsets: Default::default(),
+            last_records: read_back.comparison.last_records.clone(),
             ..state_of(destination, topic, table)
         };
         self.step(env, node, Input::TopicLoaded(Ok(state)));

@@ -83,6 +83,7 @@ impl ReadBack {
             name: self.request.topic.clone(),
             table: self.request.table.clone(),
             identity,
+            last_records: self.state.lock().await.comparison.last_records.clone(),
             ..TopicState::default()
         })
     }

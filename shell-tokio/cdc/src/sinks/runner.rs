@@ -15,7 +15,7 @@ use kingbus_platform::tasks::{Restarts, catch_panic};
 use kingbus_schema::History;
 use kingbus_sink::comparison::Swept;
 use kingbus_sink::worker::{Assignment, Facts, Input, Output, TICK_MS};
-use kingbus_sink::{Config, OutboxTopics, Worker, known_topics};
+use kingbus_sink::{Config, UnnamedTopics, Worker, known_topics};
 use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, sleep};
 use tracing::warn;
@@ -280,11 +280,9 @@ async fn open(link: Link, claimed: Box<Assignment>) -> Result<Opened, Refusal> {
         .map_err(Refusal::unavailable)?;
     if let Some(kafka) = destination.kafka() {
         let history = streams.tracker.current(&streams.node).await.ok().flatten();
+        let unnamed = UnnamedTopics::of(&config, &claimed, history.is_some());
         let topics = known_topics(&config, &claimed, &history.unwrap_or_default());
-        kafka
-            .client
-            .watch(topics, OutboxTopics::of(&config, &claimed))
-            .await;
+        kafka.client.watch(topics, unnamed).await;
     }
     let client = format!("sink {name}");
     let options = StreamOptions {

@@ -26,7 +26,7 @@ use kingbus_platform::config::user_input;
 use kingbus_sink::comparison::{ReadError, TopicRecord};
 use kingbus_sink::needs::Needs;
 use kingbus_sink::worker::{FenceError, Input};
-use kingbus_sink::{Batch, Config, OutboxTopics, RecordCheck, TopicIdentity, TopicState};
+use kingbus_sink::{Batch, Config, RecordCheck, TopicIdentity, TopicState, UnnamedTopics};
 use tokio::sync::{mpsc::Receiver, oneshot, watch::Sender};
 use tokio::time::timeout;
 
@@ -99,8 +99,8 @@ impl Kafka {
     }
 
     /// Keeps checking these topics, although nothing may be written to them.
-    pub(super) async fn watch(&self, topics: Vec<TopicState>, outbox: Option<OutboxTopics>) {
-        self.call(None, |session| session.watch(topics, outbox))
+    pub(super) async fn watch(&self, topics: Vec<TopicState>, unnamed: Option<UnnamedTopics>) {
+        self.call(None, |session| session.watch(topics, unnamed))
             .await;
     }
 

@@ -206,8 +206,9 @@ fn record_of(message: &BorrowedMessage<'_>) -> TopicRecord {
         .into_iter()
         .flat_map(|headers| headers.iter())
     {
-        record.has_id |= header.key == ID_HEADER;
-        if header.key == SINK_HEADER {
+        if header.key == ID_HEADER {
+            record.id = Some(copy(header.value));
+        } else if header.key == SINK_HEADER {
             record.sink = Some(copy(header.value));
         }
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
+use kingbus_log::state::delivery::LastRecord;
 use kingbus_sink::worker::Input;
 use kingbus_sink::{ExpectedRecord, RecordCheck, last_record};
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
@@ -19,7 +20,7 @@ use super::error::Error;
 use super::native::Native;
 use super::queue::ID_HEADER;
 
-/// The consumer is closed after this long without a check.
+/// The consumers are closed after this long without a check.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
@@ -27,7 +28,8 @@ const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
 struct Checker {
     connector: Arc<Connector>,
-    consumer: Option<BaseConsumer<Callbacks>>,
+    /// One that reads only committed records, and one that reads all.
+    consumers: Option<[BaseConsumer<Callbacks>; 2]>,
 }
 
 /// Answers each check, however many attempts that takes. Returns when the sink closes.
@@ -38,7 +40,7 @@ pub(super) fn serve(
 ) {
     let mut checker = Checker {
         connector,
-        consumer: None,
+        consumers: None,
     };
     let mut failed = VecDeque::new();
     let mut failing_since = None;
@@ -53,14 +55,16 @@ pub(super) fn serve(
             Err(RecvTimeoutError::Timeout) => failed.pop_front(),
             Err(RecvTimeoutError::Disconnected) => return,
         };
-        let Some(check) = next else {
-            checker.consumer = None;
+        let Some(mut check) = next else {
+            checker.consumers = None;
             continue;
         };
         match checker.find_lost(&check) {
             Ok(records) => {
                 failing_since.take_if(|_| failed.is_empty());
-                let answer = Input::RecordsChecked(RecordCheck { records, ..check });
+                check.is_denied = records.is_none();
+                check.records = records.unwrap_or_default();
+                let answer = Input::RecordsChecked(check);
                 // It fails only if the sink is closing.
                 let _ = answers.blocking_send(answer);
             }
@@ -71,57 +75,88 @@ pub(super) fn serve(
                     failing_since = None;
                 }
                 // The library would keep asking a dead broker.
-                checker.consumer = None;
+                checker.consumers = None;
                 failed.push_back(check);
             }
         }
     }
 }
 
+type Records = BTreeMap<i32, ExpectedRecord>;
+
 impl Checker {
-    /// Finds none in a topic that is gone, or that the sink may not read.
-    fn find_lost(&mut self, check: &RecordCheck) -> Result<BTreeMap<i32, ExpectedRecord>, Error> {
-        let consumer = match &mut self.consumer {
-            Some(consumer) => consumer,
-            none => none.insert(self.connector.consumer(Isolation::Uncommitted)?),
+    /// Finds none in a topic that is gone. Returns `None` if the sink may not read it.
+    fn find_lost(&mut self, check: &RecordCheck) -> Result<Option<Records>, Error> {
+        let consumers = match &mut self.consumers {
+            Some(consumers) => consumers,
+            none => none.insert([
+                self.connector.consumer(Isolation::Committed)?,
+                self.connector.consumer(Isolation::Uncommitted)?,
+            ]),
         };
-        let native = Native::of(consumer.client());
+        let [committed, uncommitted] = &*consumers;
+        let native = Native::of(uncommitted.client());
         self.connector.keep_alive(&native)?;
         let partitions = match native.describe_topic(&check.topic, REQUEST_TIMEOUT) {
             Ok(topic) if topic.may_read => topic.identity.partitions.cast_signed(),
-            Err(error) if !is_final(error.code) => return Err(error),
-            Ok(_) | Err(_) => 0,
+            Err(error) if error.code == Code::UnknownTopicOrPartition => 0,
+            Err(error) if error.code != Code::TopicAuthorizationFailed => return Err(error),
+            Ok(_) | Err(_) => return Ok(None),
         };
         let mut present = BTreeMap::new();
         for (partition, expected) in check.records.range(..partitions) {
-            self.connector.keep_alive(&native)?;
-            let (start, end) =
-                consumer.fetch_watermarks(&check.topic, *partition, REQUEST_TIMEOUT)?;
+            let watermarks = |consumer: &BaseConsumer<Callbacks>| -> Result<_, Error> {
+                self.connector.keep_alive(&Native::of(consumer.client()))?;
+                Ok(consumer.fetch_watermarks(&check.topic, *partition, REQUEST_TIMEOUT)?)
+            };
+            let offset = expected.record.offset.cast_signed();
+            let (start, end) = watermarks(uncommitted)?;
             // Retention has deleted it otherwise, or the partition's end shows the loss.
-            if (start..end).contains(&expected.record.offset.cast_signed()) {
-                present.insert(*partition, *expected);
+            if !(start..end).contains(&offset) {
+                continue;
             }
+            if watermarks(committed)?.1 <= offset {
+                return Err(Error::new(
+                    Code::Fail,
+                    "an open transaction precedes its last record",
+                ));
+            }
+            present.insert(*partition, *expected);
         }
-        read(&self.connector, consumer, &check.topic, present)
+        let read =
+            |consumer, records: &Records| read(&self.connector, consumer, &check.topic, records);
+        let Some(found) = read(committed, &present)? else {
+            return Ok(None);
+        };
+        // A tombstone that is not committed may have expired, or have been aborted.
+        let mut absent = present.clone();
+        absent.retain(|partition, one| {
+            found[partition] != Some(one.record) && one.record.is_tombstone
+        });
+        let aborted = read(uncommitted, &absent)?.unwrap_or_default();
+        present.retain(|partition, one| {
+            one.is_lost(found[partition]) || aborted.get(partition) == Some(&Some(one.record))
+        });
+        Ok(Some(present))
     }
 }
 
-/// Returns the lost records.
+/// Returns the first record from each of those offsets on, or `None` if the sink may not read the topic.
 fn read(
     connector: &Connector,
     consumer: &BaseConsumer<Callbacks>,
     topic: &str,
-    mut unread: BTreeMap<i32, ExpectedRecord>,
-) -> Result<BTreeMap<i32, ExpectedRecord>, Error> {
+    records: &Records,
+) -> Result<Option<BTreeMap<i32, Option<LastRecord>>>, Error> {
     let mut partitions = TopicPartitionList::new();
-    for (partition, expected) in &unread {
+    for (partition, expected) in records {
         let offset = Offset::Offset(expected.record.offset.cast_signed());
         partitions.add_partition_offset(topic, *partition, offset)?;
     }
     consumer.assign(&partitions)?;
-    let mut lost = BTreeMap::new();
+    let mut first = BTreeMap::new();
     let started = Instant::now();
-    while !unread.is_empty() {
+    while first.len() < records.len() {
         connector.keep_alive(&Native::of(consumer.client()))?;
         if started.elapsed() > READ_TIMEOUT {
             return Err(Code::OperationTimedOut.into());
@@ -141,22 +176,16 @@ fn read(
             Some(Err(error))
                 if error.rdkafka_error_code() == Some(Code::TopicAuthorizationFailed) =>
             {
-                break;
+                consumer.unassign()?;
+                return Ok(None);
             }
             // The library retries, and errors about the group do not matter.
             Some(Err(_)) | None => continue,
         };
-        if let Some(expected) = unread.remove(&partition).filter(|one| one.is_lost(found)) {
-            lost.insert(partition, expected);
+        if records.contains_key(&partition) {
+            first.entry(partition).or_insert(found);
         }
     }
     consumer.unassign()?;
-    Ok(lost)
-}
-
-fn is_final(code: Code) -> bool {
-    matches!(
-        code,
-        Code::UnknownTopicOrPartition | Code::TopicAuthorizationFailed
-    )
+    Ok(Some(first))
 }

@@ -9,8 +9,8 @@ use kingbus_sink::comparison::TopicRecord;
 use kingbus_sink::kafka::{ErrorClass, Step, round_len};
 use kingbus_sink::worker::{FenceError, Input};
 use kingbus_sink::{
-    Batch, Failure, Guarantee, OutboxTopics, Outcome, Partition, Record, TopicIdentity, TopicState,
-    with_last_records,
+    Batch, Failure, Guarantee, Outcome, Partition, Record, TopicIdentity, TopicState,
+    UnnamedTopics, with_last_records,
 };
 use tokio::sync::mpsc;
 
@@ -56,7 +56,7 @@ impl Session {
             // The next batch reports the error.
             let _ = producer.keep_alive();
         }
-        self.check_next_topic();
+        self.check_topics(true);
     }
 
     /// Returns `None` if the topic does not exist.
@@ -73,20 +73,18 @@ impl Session {
         Ok((reader.next_page()?, reader.has_expired))
     }
 
-    pub(super) fn watch(&mut self, topics: Vec<TopicState>, outbox: Option<OutboxTopics>) {
-        self.watch.outbox = outbox;
+    pub(super) fn watch(&mut self, topics: Vec<TopicState>, unnamed: Option<UnnamedTopics>) {
+        self.watch.unnamed = unnamed;
         topics
             .into_iter()
-            .for_each(|topic| self.watch.include(topic));
+            .for_each(|topic| self.watch.inherit(topic));
     }
 
-    fn check_next_topic(&mut self) {
-        if let Some(changed) = self
-            .producer
-            .as_ref()
-            .and_then(|producer| self.watch.check_next(producer))
-        {
-            self.prepared_topics.remove(&changed);
+    fn check_topics(&mut self, is_idle: bool) {
+        if let Some(producer) = &self.producer {
+            for changed in self.watch.check_due(producer, is_idle) {
+                self.prepared_topics.remove(&changed);
+            }
         }
     }
 
@@ -111,7 +109,7 @@ impl Session {
     }
 
     pub(super) fn send(&mut self, batch: &Batch) -> Outcome {
-        self.check_next_topic();
+        self.check_topics(false);
         let outcome = self.prepare_and_deliver(batch);
         if outcome.is_err() {
             self.producer

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use kingbus_sink::worker::Input;
-use kingbus_sink::{OutboxTopics, Record, TopicRole, TopicState, WATCHED_TOPICS_MAX, last_record};
+use kingbus_sink::{Record, TopicRole, TopicState, UnnamedTopics, WATCHED_TOPICS_MAX, last_record};
 use rdkafka::metadata::MetadataTopic;
 use tokio::sync::mpsc;
 
@@ -17,6 +17,8 @@ use super::topics::Topic;
 const INTERVAL: Duration = Duration::from_secs(5);
 /// With many topics, this stretches the interval.
 const PAUSE: Duration = Duration::from_millis(100);
+/// How long a call goes on checking topics that an epoch has not checked yet, or any if the sink is idle.
+const SLICE: Duration = Duration::from_millis(250);
 
 pub(super) struct Watch {
     reports: mpsc::Sender<Input>,
@@ -24,9 +26,11 @@ pub(super) struct Watch {
     topics: HashMap<String, TopicState>,
     /// The names, in the order of their next checks.
     due: VecDeque<(Instant, String)>,
+    /// Those of earlier epochs that this one has yet to check.
+    unchecked: Vec<String>,
     checked: Instant,
     /// Until their names have been looked up.
-    pub(super) outbox: Option<OutboxTopics>,
+    pub(super) unnamed: Option<UnnamedTopics>,
     next_listing: Instant,
 }
 
@@ -36,8 +40,9 @@ impl Watch {
             reports,
             topics: HashMap::new(),
             due: VecDeque::new(),
+            unchecked: Vec::new(),
             checked: Instant::now(),
-            outbox: None,
+            unnamed: None,
             next_listing: Instant::now(),
         }
     }
@@ -60,8 +65,18 @@ impl Watch {
         self.check(producer, name);
     }
 
-    pub(super) fn include(&mut self, state: TopicState) {
-        if !self.topics.contains_key(&state.name) && self.topics.len() < WATCHED_TOPICS_MAX {
+    /// Adds a topic of an earlier epoch.
+    pub(super) fn inherit(&mut self, state: TopicState) {
+        self.unchecked.push(state.name.clone());
+        self.include(state);
+    }
+
+    fn include(&mut self, state: TopicState) {
+        if let Some(known) = self.topics.get_mut(&state.name) {
+            if known.table.1.is_empty() {
+                known.table = state.table;
+            }
+        } else if self.topics.len() < WATCHED_TOPICS_MAX {
             self.due
                 .push_back((Instant::now() + INTERVAL, state.name.clone()));
             self.topics.insert(state.name.clone(), state);
@@ -111,31 +126,46 @@ impl Watch {
         Some(self.topics.get(name)?.identity?.partitions)
     }
 
-    /// Checks the next topic, if that is due. Returns its name if it has changed.
-    pub(super) fn check_next(&mut self, producer: &Producer) -> Option<String> {
+    /// Checks the next topics that are due. Returns those that have changed.
+    pub(super) fn check_due(&mut self, producer: &Producer, is_idle: bool) -> Vec<String> {
         let now = Instant::now();
-        if self.outbox.is_some() && self.next_listing <= now {
-            self.find_outbox_topics(producer);
+        if self.unnamed.is_some() && self.next_listing <= now {
+            self.find_unnamed_topics(producer);
         }
-        let (_, name) = self
-            .due
-            .pop_front_if(|(due, _)| *due <= now && self.checked + PAUSE <= now)?;
-        let has_changed = self.check(producer, &name);
-        self.checked = Instant::now();
-        self.due.push_back((self.checked + INTERVAL, name.clone()));
-        has_changed.then_some(name)
+        let mut changed = Vec::new();
+        while now.elapsed() < SLICE
+            && let Some(name) = self.next_due(now, is_idle)
+        {
+            if self.check(producer, &name) {
+                changed.push(name);
+            }
+            self.checked = Instant::now();
+        }
+        changed
+    }
+
+    fn next_due(&mut self, now: Instant, is_idle: bool) -> Option<String> {
+        if let Some(name) = self.unchecked.pop() {
+            return Some(name);
+        }
+        let may_check = is_idle || self.checked + PAUSE <= now;
+        let (_, name) = self.due.pop_front_if(|(due, _)| *due <= now && may_check)?;
+        self.due.push_back((now + INTERVAL, name.clone()));
+        Some(name)
     }
 
     /// After an error, it is tried again.
-    fn find_outbox_topics(&mut self, producer: &Producer) {
+    fn find_unnamed_topics(&mut self, producer: &Producer) {
         let listed = producer.all_metadata();
         self.next_listing = Instant::now() + INTERVAL;
-        let Some((metadata, outbox)) = listed.ok().and_then(|all| Some((all, self.outbox.take()?)))
+        let Some((metadata, unnamed)) = listed
+            .ok()
+            .and_then(|all| Some((all, self.unnamed.take()?)))
         else {
             return;
         };
-        let [found, gone] = outbox.find(metadata.topics().iter().map(MetadataTopic::name));
-        found.into_iter().for_each(|state| self.include(state));
+        let [found, gone] = unnamed.find(metadata.topics().iter().map(MetadataTopic::name));
+        found.into_iter().for_each(|state| self.inherit(state));
         for state in gone {
             // It fails only if the sink is closing.
             let _ = self.reports.blocking_send(Input::Topic(state));
