@@ -39,13 +39,14 @@ pub enum TableError {
     PrecisionUnknown { database: String, table: String },
     #[error(
         "DDL that bypassed the binlog has moved columns of {database}.{table}, so this change could show a \
-         hidden value under another name. To prevent this, set binlog_row_metadata = FULL"
+         hidden value under another name. A sink gets past such changes with --on-stale skipped=resnapshot. \
+         To prevent them, set binlog_row_metadata = FULL"
     )]
     ColumnsMoved { database: String, table: String },
     #[error(
-        "the binlog has no column names for {database}.{table}, and later DDL or a change of source keeps \
-         kingbus from confirming their order, so this change could show a hidden value under another name. \
-         To prevent this, set binlog_row_metadata = FULL"
+        "the binlog has no column names for {database}.{table}, and the source can no longer confirm their \
+         order at that time, so this change could show a hidden value under another name. A sink gets past \
+         such changes with --on-stale skipped=resnapshot. To prevent them, set binlog_row_metadata = FULL"
     )]
     OrderLost { database: String, table: String },
     #[error(

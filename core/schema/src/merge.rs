@@ -60,6 +60,7 @@ impl History {
         self.merge_databases(&shown, began);
         self.infer_renames(&shown, began);
         self.infer_moves(&shown, began);
+        self.note_first_definitions(&snapshot.listed, began);
         self.check_presumptions(&shown, began);
         let mut again = BTreeSet::new();
         for name in &snapshot.listed {

@@ -139,11 +139,34 @@ fn move_that_later_ddl_hides_is_refused_only_if_the_types_allow_a_leak() {
     });
     assert!(!lines.contains("hidden-"), "{lines}");
     assert!(lines.contains("name-harmless"), "{lines}");
-    assert_eq!(
-        lines.matches("from confirming their order").count(),
-        3,
-        "{lines}"
-    );
+    assert_eq!(lines.matches("can no longer confirm").count(), 3, "{lines}");
+}
+
+#[test]
+fn slow_move_before_the_first_read_reveals_nothing() {
+    let stage = Stage::start("column-order-first", 1, Versions::all(Version::V8_4), &[]);
+    let node = stage.node();
+    node.succeeds(&["schema", "snapshot"]);
+    node.succeeds(&["schema", "remove"]);
+    stage.run(&[
+        "SET sql_log_bin = 0",
+        "CREATE DATABASE shop",
+        "CREATE TABLE shop.users (id INT PRIMARY KEY, name VARCHAR(50), ssn VARCHAR(50))",
+        "SET sql_log_bin = 1",
+        "INSERT INTO shop.users (id, name, ssn) VALUES (1, 'name-1', 'hidden-1')",
+        "SET sql_log_bin = 0",
+        "ALTER TABLE shop.users MODIFY ssn VARCHAR(50) AFTER id",
+        "SET sql_log_bin = 1",
+    ]);
+    node.succeeds(&["schema", "snapshot"]);
+    stage.run(&["INSERT INTO shop.users (id, name, ssn) VALUES (2, 'name-2', 'hidden-2')"]);
+    let replay =
+        "changes --after earliest --until latest --skip-errors --exclude-columns shop.users.ssn";
+    let lines = wait::until("the node has the last row", || {
+        Some(node.succeeds(&words(replay))).filter(|lines| lines.contains("name-2"))
+    });
+    assert!(!lines.contains("hidden-"), "{lines}");
+    assert!(lines.contains("can no longer confirm"), "{lines}");
 }
 
 #[test]

@@ -243,7 +243,7 @@ impl CheckedOrders {
                     differing.insert(name.clone());
                 }
                 both if is_visible || shown.tables.contains_key(name) => {
-                    let from = (history.changed_at(name)).max(history.renames.last_move(name));
+                    let from = history.in_order_from(name);
                     let checked = self.tables.entry(name.clone()).or_default();
                     checked.record(from..=began, both.is_some());
                 }
@@ -289,9 +289,9 @@ impl History {
     fn later_keys(&self, name: &Name, number: u64) -> Vec<Name> {
         let key = self.key(name);
         let mut states = self.tables.get(&key).into_iter().flatten();
-        let is_replaced = self.renames.affect(name)
-            || states.any(|(from, state)| *from > number && *state == State::Absent);
-        if !is_replaced {
+        let left = states.find(|(from, state)| *from > number && *state == State::Absent);
+        let left_at = left.map(|(from, _)| *from);
+        if left_at.is_none() && !self.renames.affect(name) {
             return vec![key];
         }
         let later = self.renames.later_names(name, u64::MAX);
@@ -302,6 +302,17 @@ impl History {
             let cased =
                 (self.tables.keys()).filter(|key| has_capitals(&key.0) || has_capitals(&key.1));
             keys.extend(cased.filter(|key| later.contains(&folded(key))).cloned());
+        }
+        // A shadow table that has just replaced its original is not the one that is then dropped.
+        let is_successor = |other: &&Name| {
+            (self.renames.renamed_from(other)).any(|(old, _)| folded(old) == folded(name))
+        };
+        let successors = Vec::from_iter(keys.iter().filter(is_successor).cloned());
+        let is_cutover = left_at == Some(self.changed_at(name))
+            && self.renames.renamed_from(name).next().is_none()
+            && (successors.iter()).all(|other| Some(self.changed_at(other)) == left_at);
+        if is_cutover {
+            return [successors, vec![self.key(name)]].concat();
         }
         Vec::from_iter(keys)
     }

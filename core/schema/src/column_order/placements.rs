@@ -1,4 +1,4 @@
-//! Records the logged DDL after which a table's present columns no longer show their earlier order.
+//! Records the events after which a table's present columns no longer show their earlier order.
 //!
 //! DDL keeps the relative order of the columns that it neither moves nor drops, so a later check still finds
 //! an unlogged move among those.
@@ -6,10 +6,14 @@
 use std::collections::BTreeSet;
 
 use crate::cursor::Cursor;
+use crate::history::State;
 use crate::{Ddl, History, Name, fold_case};
 
 /// Stands for all columns of a table.
 pub(crate) const ALL: &str = "*";
+
+/// If a read defines more tables than this, one record stands for all.
+const FIRST_DEFINITIONS_MAX: usize = 1_000;
 
 /// What `DROP` can remove, apart from a column.
 const DROPPED_OBJECTS: [&str; 10] = [
@@ -95,14 +99,41 @@ impl History {
         }
     }
 
+    /// Takes a read that began after transaction `began`, before it is merged. It names the earlier rows of a
+    /// table that had no definition, and nothing shows whether their columns were in the same order.
+    pub(crate) fn note_first_definitions(&mut self, listed: &[Name], began: u64) {
+        let is_first = |name: &&Name| {
+            let follows_ddl = self.change(name).is_some_and(|change| !change.is_mismatch);
+            self.tracked(name) == State::Unknown
+                && self.unchanged_from(name) <= began
+                && (follows_ddl || self.last_definition(name, u64::MAX).is_none())
+        };
+        let mut tables = Vec::from_iter(listed.iter().filter(is_first).cloned());
+        if tables.len() > FIRST_DEFINITIONS_MAX {
+            tables = vec![Name::default()];
+        }
+        for table in &tables {
+            self.renames.note_placement(began + 1, table, ALL);
+        }
+    }
+
+    /// Returns the first transaction for whose rows a table's present columns prove the whole order.
+    pub(super) fn in_order_from(&self, key: &Name) -> u64 {
+        let owners = owners(std::slice::from_ref(key));
+        let placed =
+            owners.filter_map(|owner| self.renames.placements(&owner, 0).map(|(_, at)| at).max());
+        placed.fold(
+            self.changed_at(key).max(self.renames.last_move(key)),
+            u64::max,
+        )
+    }
+
     /// Returns the columns that a check cannot place in the rows of transaction `number`, if the table has
     /// had these names since. Also returns the first later transaction for which they may be fewer.
     pub(super) fn unplaced(&self, keys: &[Name], number: u64) -> Option<(Unplaced, u64)> {
-        let databases = keys.iter().map(|key| (key.0.clone(), String::new()));
-        let owners = keys.iter().cloned().chain(databases);
         let mut columns = BTreeSet::new();
         let mut first = None;
-        for owner in owners.chain([Name::default()]) {
+        for owner in owners(keys) {
             for (column, at) in self.renames.placements(&owner, number) {
                 columns.extend(self.renames.former_column_names(&owner, column));
                 first = Some(at.min(first.unwrap_or(at)));
@@ -115,6 +146,15 @@ impl History {
         };
         Some((unplaced, first?))
     }
+}
+
+/// Returns the names under which the placements of these tables are recorded.
+fn owners(keys: &[Name]) -> impl Iterator<Item = Name> {
+    let databases = keys.iter().map(|key| (key.0.clone(), String::new()));
+    keys.iter()
+        .cloned()
+        .chain(databases)
+        .chain([Name::default()])
 }
 
 /// Returns the column that a clause of `ALTER TABLE` drops or puts in a position, by its name before that.

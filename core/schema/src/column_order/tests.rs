@@ -158,6 +158,36 @@ fn ddl_before_the_check_leaves_the_columns_that_it_places_in_doubt() {
 }
 
 #[test]
+fn shadow_table_is_checked_under_its_new_name_until_that_has_more_ddl() {
+    let cutover = "RENAME TABLE u TO old, t TO u; DROP TABLE old";
+    let twice = format!("{cutover}; CREATE TABLE t LIKE u; {cutover}");
+    for (script, columns, expected) in [
+        (cutover, BEFORE, ColumnOrder::Confirmed),
+        (cutover, SWAPPED, ColumnOrder::Moved),
+        (&twice, BEFORE, ALL_LOST),
+    ] {
+        let mut node = Node::new();
+        node.history = tracked(&[("t", BEFORE), ("u", BEFORE)]);
+        for (number, text) in (12..).zip(script.split("; ")) {
+            ddl(&mut node.history, number, text);
+        }
+        node.source = vec![("u", columns)];
+        assert_eq!(node.judge(1, 11), expected, "{script}");
+    }
+}
+
+#[test]
+fn read_does_not_confirm_the_order_in_rows_from_before_it() {
+    let mut node = Node::new();
+    ddl(&mut node.history, 11, "ALTER TABLE t ADD b NOVELTY");
+    read(&mut node.history, 20, &[("t", BEFORE)]);
+    assert_eq!(node.judge(1, 15), ALL_LOST);
+    assert_eq!(node.judge(1, 21), ColumnOrder::Confirmed);
+    node.stream = StreamOrders::default();
+    assert_eq!(node.judge(1, 15), ALL_LOST);
+}
+
+#[test]
 fn check_before_the_ddl_still_counts_for_a_later_stream() {
     let mut node = Node::new();
     assert_eq!(node.judge(1, 11), ColumnOrder::Confirmed);
@@ -199,15 +229,16 @@ fn neither_a_new_source_nor_none_confirms_earlier_rows() {
 
 #[test]
 fn table_that_the_account_cannot_see_stays_unchecked() {
-    let (history, mut checked) = (tracked(&[("t", BEFORE)]), CheckedOrders::default());
+    let (mut history, mut checked) = (tracked(&[("t", BEFORE)]), CheckedOrders::default());
+    history.until = 11;
     let check = OrderCheck {
         table: name("t"),
-        number: 10,
+        number: 11,
         others: Vec::new(),
     };
     let names = BTreeSet::from([name("t")]);
     let shown = snapshot::tests::read("`d`.`other`", Scope::All, &[]);
-    assert!(checked.compare(&history, &shown, &names, 10).is_empty());
+    assert!(checked.compare(&history, &shown, &names, 11).is_empty());
     assert_eq!(checked.step(&history, &check, true), OrderStep::Read(names));
     assert!(
         CheckedOrders::denial(&shown, &check)

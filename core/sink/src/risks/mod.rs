@@ -106,9 +106,9 @@ pub fn of_row_metadata(selection: &Selection, evidence: &Evidence) -> Option<Str
     (value != "FULL" && selection.has_column_rules()).then(|| {
         format!(
             "The source has binlog_row_metadata = {value}, so column rules depend on checks of the source. \
-             They wait while it is down, and can stop at DDL. They also miss a column that is moved and \
-             moved back with sql_log_bin = 0, which reveals hidden values. Set it to FULL, as `kingbus \
-             source prepare` does."
+             They wait while it is down, and can stop at DDL. They can also miss repeated DDL with \
+             sql_log_bin = 0, which then reveals hidden values. Set it to FULL, as `kingbus source prepare` \
+             does."
         )
     })
 }
