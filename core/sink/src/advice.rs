@@ -36,7 +36,7 @@ pub fn for_stale_tables(
         text += "To let the sink check its topics, grant it Read on them. With 1,000 partitions or more, set \
                  --verify-interval.\n";
     }
-    if has(StaleReason::Repeated) && settings.markers != Some(true) {
+    if settings.markers != Some(true) {
         text += "Each repair duplicates the rows of a table without a key. Clear it at the destination \
                  first, and acknowledge it once it has been read.\n";
     }

@@ -312,7 +312,10 @@ impl Watched {
 /// Describes a mark for the server log.
 pub(crate) fn notice(tables: &TableSet, reason: StaleReason) -> String {
     if reason == StaleReason::Unchecked {
-        return format!("cannot check the topic of {tables} for lost records, so it is stale");
+        return format!(
+            "cannot check the topic of {tables} for lost records, so it is stale. That needs the Read ACL, \
+             and with {LAST_RECORDS_MAX} partitions or more, --verify-interval"
+        );
     }
     format!(
         "has found that the topic of {tables} was deleted, has lost records, or has more partitions. Reload \

@@ -90,8 +90,8 @@ pub(super) fn details(
         .iter()
         .any(|table| table.state == TableState::Stale)
     {
-        text +=
-            &advice::for_stale_tables(&status.name, &status.tables, &settings, report.is_repairing);
+        let is_repairing = report.is_repairing && status.state == SinkState::Running;
+        text += &advice::for_stale_tables(&status.name, &status.tables, &settings, is_repairing);
     }
     for warning in warnings {
         text += &format!("Note: {}\n", printable(&warning));
