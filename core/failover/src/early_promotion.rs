@@ -148,7 +148,8 @@ impl<'a> Topology<'a> {
             return Some(format!(
                 "was promoted with an empty transaction or an entry in gtid_purged in place of {}, and \
                  perhaps of earlier ones. If `kingbus source accept-loss {server} --dry-run` shows none of \
-                 your tables, confirm that with `kingbus source set --host {server} --force`.",
+                 your tables, confirm that with `kingbus source set --host {server} --force`. They cannot be \
+                 abandoned afterwards.",
                 gtids(&missed)
             ));
         }

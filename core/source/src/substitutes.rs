@@ -155,15 +155,19 @@ impl SubstituteSearch {
         for (tsid, first, last) in empty.ranges().filter(|(tsid, ..)| *tsid == gtid.tsid) {
             of_origin.add_range(tsid, first, last);
         }
-        // Replication keeps the server ID, also where a filter removes the contents.
-        let is_replicated = server_id != self.question.server_id
+        // Replication keeps the server ID, also where a filter removes the contents. Only a filter that has
+        // emptied the last transaction counts.
+        of_origin.subtract(&GtidSet::of(self.question.last));
+        let is_last = gtid == self.question.last;
+        let is_replicated = !is_last
+            && server_id != self.question.server_id
             && stored
                 .as_ref()
                 .is_some_and(|one| one.server_id == server_id);
-        let has_contents = stored.map_or(gtid == self.question.last, |one| !one.is_empty);
+        let has_contents = stored.map_or(is_last, |one| !one.is_empty);
         if is_replicated {
             empty.subtract(&of_origin);
-        } else if self.substitutes.count() >= COMPARED_MAX {
+        } else if !is_last && self.substitutes.count() >= COMPARED_MAX {
             empty.subtract(&of_origin);
             self.substitutes.union(&of_origin);
         } else {
@@ -257,6 +261,8 @@ mod tests {
         let empty = [(ORIGIN, "99001-99900"), (OWN, "99992-99994:100000")];
         let (found, _) = search(LAST, &empty, "99996", "100000");
         assert_eq!(found, set("99992:99994:99996"));
+        let (found, _) = search(LAST, &[(ORIGIN, "99001-100000")], "", "");
+        assert_eq!(found, set("100000"));
     }
 
     #[test]

@@ -1,11 +1,13 @@
-//! Tests that a promoted server is recognized if it has skipped a stored transaction, and applied later ones.
+//! Tests a new source that has skipped stored transactions, or has some that kingbus cannot get.
 
 use std::thread::sleep;
 use std::time::Duration;
 
 use kingbus_harness::check::wait_same_executed;
-use kingbus_harness::mysqld::{Server, Version};
+use kingbus_harness::mysqld::{REPL, Server, Version};
+use kingbus_harness::operator::Operator;
 use kingbus_harness::proxy::Mode;
+use kingbus_harness::replica_set::{Layout, ReplicaSet};
 
 use super::accept_loss::{commit_by_hand, write_unreplicated};
 use super::catch_up::{beside_a_tool, kill_source, promote};
@@ -89,4 +91,36 @@ fn slow_gap_that_gtid_slave_pos_covers_is_found() {
     promote(&set.servers[1]);
     set.servers[1].run(&["INSERT INTO shop.items VALUES (5, 'oats')"]);
     set.wait_alert("promoted-too-early", &position);
+}
+
+#[test]
+fn slow_new_source_with_unstored_gtids_from_a_dump_is_refused() {
+    const LOADED: &str = "aaaaaaaa-aaaa-aaaa-aaaa-aaaaaaaaaaaa:1-2";
+    let layout = Layout {
+        managed: false,
+        semi_sync: false,
+        ..Layout::PAIR
+    };
+    let mut set = ReplicaSet::start("skipped-dump", layout);
+    let mut operator = Operator::of(
+        &set.scratch,
+        &set.cluster.nodes[0],
+        set.servers[0].version(),
+    );
+    operator.export("KINGBUS_SOURCE_PASSWORD", REPL);
+    wait_same_executed(&set.servers[0], &set.servers[1]);
+    kill_source(&mut set);
+    let promoted = &set.servers[1];
+    promote(promoted);
+    promoted.run(&[&format!("SET GLOBAL gtid_purged = '+{LOADED}'")]);
+    promoted.run(&["INSERT INTO shop.writes VALUES (NULL, 0, 0)"]);
+    let set_source = format!("source set --host {} --user {REPL}", set.address(1));
+    operator.run(&set_source).expect(
+        3,
+        &format!("has purged transactions that kingbus needs: {LOADED}"),
+    );
+    operator
+        .run(&format!("{set_source} --after {LOADED} --force"))
+        .expect(0, "");
+    set.cluster.wait_executed(&promoted.executed());
 }

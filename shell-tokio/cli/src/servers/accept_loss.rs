@@ -177,8 +177,9 @@ fn count_rows(
         let uncounted = top.uncounted.first().map(|one| &one.gtid);
         if let Some(gtid) = uncounted.or(top.other_ddl.as_ref()) {
             bail!(
-                "{gtid} is DDL or a statement-format write, which cannot be abandoned. Apply the missing \
-                 transactions with `kingbus replicas catch-up {server} --force`, or add a new stream."
+                "{gtid} is DDL or a statement-format write, which cannot be abandoned. If {server} does not \
+                 have its GTID, run `kingbus replicas catch-up {server} --force`. Otherwise, add a new \
+                 stream."
             );
         }
         for table in &top.tables {
