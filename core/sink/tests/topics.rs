@@ -321,3 +321,36 @@ fn record_that_a_comparison_has_read_shows_a_second_loss() {
     report(&mut node, &[(0, 7..7), (1, 0..0)]);
     assert_eq!(answer(&mut node, true), 3);
 }
+
+#[test]
+fn unchecked_topic_does_not_restart_a_comparison() {
+    let mut node = Node::new(json!({ "kafka": "k", "repair": "compare" }));
+    node.is_load_slow = true;
+    start(&mut node);
+    write(&mut node, 1, 0, false);
+    start(&mut node);
+    let job = Job {
+        tables: "d.t".to_owned(),
+        ..Job::default()
+    };
+    let mark = Event::Stale {
+        scn: Scn(2),
+        tables: TableSet::Table(("d".to_owned(), "t".to_owned())),
+        reason: StaleReason::Cascade,
+    };
+    let started = Event::Boundary {
+        scn: Scn(2),
+        progress: None,
+        milestones: vec![Milestone::JobStarted(job)],
+    };
+    node.feed(vec![mark, started]);
+    let epoch = node.log.stored().sink.epoch;
+    report(&mut node, &[(0, 9..9), (1, 0..0)]);
+    let mut check = node.record_checks.pop().expect("a check");
+    check.records.clear();
+    check.is_denied = true;
+    node.step(Input::RecordsChecked(check));
+    node.wait(5_000);
+    assert_eq!(stale(&node), ["d.t unchecked"]);
+    assert_eq!(node.log.stored().sink.epoch, epoch);
+}

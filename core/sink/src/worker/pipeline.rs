@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kingbus_api::sink_tables::StaleReason;
 use kingbus_binlog::scn::Scn;
 use kingbus_cdc::event::Event;
 use kingbus_log::state::delivery::{Delivery, DeliveryChange};
@@ -207,19 +208,18 @@ impl Pipeline {
         activity: &mut Activity,
     ) -> Result<(), End> {
         activity.outputs.extend(check.map(Output::CheckRecords));
-        let mut is_stale = false;
+        let mut has_changed = false;
         for change in changes {
             if let DeliveryChange::Stale { tables, reason, .. } = &change {
-                is_stale = true;
+                // What could not be checked has happened before this epoch's comparisons.
+                has_changed |= *reason == StaleReason::TopicChanged;
                 activity.warn(&topic_watch::notice(tables, *reason));
+                // Once new records have replaced the lost ones, a later epoch may not notice the loss.
+                lease.renew_early();
             }
             lease.add(change);
         }
-        if is_stale {
-            // Once new records have replaced the lost ones, a later epoch may not notice the loss.
-            lease.renew_early();
-        }
-        if !is_stale || !self.config.policy.compares() {
+        if !has_changed || !self.config.policy.compares() {
             return Ok(());
         }
         self.queue.abandon_reads();
