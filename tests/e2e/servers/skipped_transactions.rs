@@ -9,7 +9,7 @@ use kingbus_harness::operator::Operator;
 use kingbus_harness::proxy::Mode;
 use kingbus_harness::replica_set::{Layout, ReplicaSet};
 
-use super::accept_loss::{commit_by_hand, write_unreplicated};
+use super::accept_loss::{commit_by_hand, replica_of_node, wait_refused, write_unreplicated};
 use super::catch_up::{beside_a_tool, kill_source, promote};
 
 /// Commits a transaction, and returns its GTID.
@@ -94,7 +94,7 @@ fn slow_gap_that_gtid_slave_pos_covers_is_found() {
 }
 
 #[test]
-fn slow_new_source_with_unstored_gtids_from_a_dump_is_refused() {
+fn slow_new_source_with_unstored_gtids_from_a_dump_stops_the_replicas() {
     const LOADED: &str = "aaaaaaaa-aaaa-aaaa-aaaa-aaaaaaaaaaaa:1-2";
     let layout = Layout {
         managed: false,
@@ -109,18 +109,17 @@ fn slow_new_source_with_unstored_gtids_from_a_dump_is_refused() {
     );
     operator.export("KINGBUS_SOURCE_PASSWORD", REPL);
     wait_same_executed(&set.servers[0], &set.servers[1]);
+    let replica = replica_of_node(&set, "connected");
     kill_source(&mut set);
     let promoted = &set.servers[1];
     promote(promoted);
     promoted.run(&[&format!("SET GLOBAL gtid_purged = '+{LOADED}'")]);
     promoted.run(&["INSERT INTO shop.writes VALUES (NULL, 0, 0)"]);
     let set_source = format!("source set --host {} --user {REPL}", set.address(1));
-    operator.run(&set_source).expect(
-        3,
-        &format!("has purged transactions that kingbus needs: {LOADED}"),
-    );
     operator
-        .run(&format!("{set_source} --after {LOADED} --force"))
-        .expect(0, "");
+        .run(&set_source)
+        .expect(3, &format!("has {LOADED}, but not in its binlog"));
     set.cluster.wait_executed(&promoted.executed());
+    wait_refused(&replica, LOADED);
+    assert!(replica.rows::<u64>("SELECT id FROM shop.writes").is_empty());
 }

@@ -157,8 +157,8 @@ impl Node {
             | Command::SetIntents(_)
             | Command::StandDown(_)
             | Command::Begin { .. }
-            | Command::Identify(_)
-            | Command::Skip(_) => {}
+            | Command::Identify(_) => {}
+            Command::Skip(_) => self.dump_handler().end_cursors_at_gap(),
         }
     }
 

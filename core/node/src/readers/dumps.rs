@@ -227,10 +227,22 @@ impl DumpHandler<'_> {
     /// get an error that names what is missing.
     pub(crate) fn end_purged_cursors(&mut self) {
         let first = self.node.applied.first();
-        let ended = self
-            .replicas
-            .cursors
-            .extract_if(.., |_, c| c.reads() < first);
+        self.close_dumps(|cursor| cursor.reads() < first);
+    }
+
+    /// Does the same for the clients that are missing GTIDs which the store has just skipped. A sink's tables
+    /// become stale instead.
+    pub(crate) fn end_cursors_at_gap(&mut self) {
+        let skipped = &self.node.applied.skipped;
+        self.close_dumps(|Cursor { request, .. }| {
+            request.reader == ReaderKind::Client
+                && request.place.is_none()
+                && !request.executed.contains_set(skipped)
+        });
+    }
+
+    fn close_dumps(&mut self, is_over: impl Fn(&Cursor) -> bool) {
+        let ended = (self.replicas.cursors).extract_if(.., |_, cursor| is_over(cursor));
         let ended: Vec<ReplicaId> = ended.map(|(replica, _)| replica).collect();
         for replica in ended {
             self.reads.forget(replica);

@@ -226,10 +226,6 @@ impl Assembler {
         }
         if self.history.has_unverified_gtids() {
             let gtids = self.history.never_sent();
-            // A new source may have got later writes from a dump, which its replicas would never see.
-            if self.stored.is_some() && !self.of_source {
-                return Err(purged_text(&gtids).into());
-            }
             let text =
                 format!("the source has executed GTIDs that were never in its binlog: {gtids}");
             return Err(Failure {

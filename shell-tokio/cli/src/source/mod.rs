@@ -15,6 +15,7 @@ use kingbus_admin_api::source::{NewCa, Precheck, SourceSettings, leaders_source}
 use kingbus_api::refusal::ErrorCode;
 use kingbus_api::states::Commits;
 use kingbus_api::status::SourceStatus;
+use kingbus_binlog::gtid::GtidSet;
 use kingbus_platform::config::new_source::NewSource;
 use kingbus_platform::config::{parse_start, user_input};
 use serde_json::Value;
@@ -277,6 +278,7 @@ fn set(client: &Client, source: &SourceArgs, force: bool, stall: &StallArgs) -> 
     if !stall.proceed(blocked)? {
         return Ok(());
     }
+    let stored = (status::fetch_status(client).ok()).map(|answer| answer.status);
     let is_tested = store_settings(client, force, |precheck| {
         let endpoint = if source.is_complete() {
             endpoints::SET_SOURCE
@@ -303,7 +305,26 @@ fn set(client: &Client, source: &SourceArgs, force: bool, stall: &StallArgs) -> 
         let text = "The settings are saved, but replication has not started. See `kingbus status`.";
         bail!(Incomplete(text.to_owned()));
     }
-    status::await_empty_check(client)
+    status::await_empty_check(client)?;
+    match stored {
+        Some(stored) if !stored.binlog.file.is_empty() && body.start.is_none() => {
+            require_no_gap(client, &stored.executed)
+        }
+        Some(_) | None => Ok(()),
+    }
+}
+
+/// Fails if the store has skipped GTIDs since it had these.
+fn require_no_gap(client: &Client, stored: &GtidSet) -> Result<()> {
+    let gap = status::fetch_status(client)?.status.purged.minus(stored);
+    if !gap.is_empty() {
+        bail!(Incomplete(format!(
+            "The source has {gap}, but not in its binlog, as after loading a dump. kingbus cannot get those \
+             transactions, so replicas and consumers that need them are refused. Rebuild them, and take a \
+             new backup."
+        )));
+    }
+    Ok(())
 }
 
 /// Fails if `source set` would refuse these settings.
