@@ -8,8 +8,7 @@ use kingbus_base::sql::Token;
 use kingbus_rows::table_map::{Column, Table};
 use kingbus_schema::filter::{TableRules, Treatment};
 use kingbus_schema::{
-    Ddl, Definition, History, Name, Renames, SchemaFollower, Selection, Statement, Unplaced,
-    fold_case,
+    Ddl, Definition, History, Name, Renames, SchemaFollower, Selection, Statement, fold_case,
 };
 
 use crate::StreamOptions;
@@ -139,18 +138,13 @@ impl Scope {
             .max(self.privileges.treatment(name, column))
     }
 
-    /// Whether a column could get the value of one with a stricter rule, if some were at other positions.
-    pub(crate) fn may_expose(&self, name: &Name, logged: &Table, unplaced: &Unplaced) -> bool {
+    /// Whether a column could get the value of one with a stricter rule, if they were in another order.
+    pub(crate) fn may_expose(&self, name: &Name, logged: &Table) -> bool {
         let columns = logged.columns[..logged.width()].iter();
-        let columns =
-            Vec::from_iter(columns.map(|one| (&*one.name, (one.kind, one.varchar_bytes))));
-        let treatment = |at: &usize| self.treatment(name, columns[*at].0);
-        unplaced.groups(&columns).iter().any(|group| {
-            let treatments = group.iter().map(treatment);
-            // A constant shows no value.
-            let shown = treatments.clone().min().filter(|one| one.identifies_rows());
-            shown.is_some() && shown < treatments.max()
-        })
+        let treatments = columns.map(|column| self.treatment(name, &column.name));
+        // A constant shows no value.
+        let shown = treatments.clone().min().filter(|one| one.identifies_rows());
+        shown.is_some() && shown < treatments.max()
     }
 
     pub(crate) fn describe(&self, name: &Name, definition: &Definition) -> TableDescription {

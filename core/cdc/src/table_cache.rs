@@ -327,10 +327,10 @@ impl Tables {
         match schema.orders.judge(name, id, number) {
             ColumnOrder::Confirmed => Ok(()),
             ColumnOrder::Moved => Err(TableError::ColumnsMoved { database, table }),
-            ColumnOrder::Lost(unplaced) if self.scope.may_expose(name, logged, &unplaced) => {
+            ColumnOrder::Lost if self.scope.may_expose(name, logged) => {
                 Err(TableError::OrderLost { database, table })
             }
-            ColumnOrder::Lost(_) => Ok(()),
+            ColumnOrder::Lost => Ok(()),
             ColumnOrder::Unchecked => Err(TableError::OrderUnchecked { database, table }),
         }
     }

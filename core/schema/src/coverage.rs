@@ -7,7 +7,6 @@ use std::sync::Arc;
 use kingbus_binlog::scn::Scn;
 use serde::{Deserialize, Serialize};
 
-use super::column_order::placements::ALL;
 use super::history::State;
 use super::{Ddl, Definition, History, Name, Statement, TableEffect};
 
@@ -152,8 +151,7 @@ impl History {
                 self.forget_all(followed + 1);
             } else {
                 // Unlogged DDL is not replicated, so the new source cannot confirm the former one's columns.
-                self.renames
-                    .note_placement(followed + 1, &Name::default(), ALL);
+                self.renames.note_placement(followed + 1, &Name::default());
                 self.presume_all(followed + 1);
             }
             self.coverage = Coverage {

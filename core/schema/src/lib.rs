@@ -63,7 +63,7 @@ pub use cascades::Cascade;
 pub use charsets::{fold_case, is_utf8};
 pub use column::{Column, Family};
 pub use column_order::{
-    CheckedOrders, ColumnOrder, OrderAnswer, OrderCheck, OrderStep, StreamOrders, Unplaced,
+    CheckedOrders, ColumnOrder, OrderAnswer, OrderCheck, OrderStep, StreamOrders,
 };
 pub use ddl::Ddl;
 pub use ddl::Name;

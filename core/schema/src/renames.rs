@@ -10,7 +10,6 @@ use std::ops::RangeInclusive;
 use kingbus_base::shared::{self, SharedMap};
 use serde::{Deserialize, Serialize};
 
-use super::column_order::placements::ALL;
 use super::cursor::Cursor;
 use super::filter::shadow;
 use super::history::State;
@@ -40,7 +39,7 @@ enum Rename {
     Table {
         old: Name,
     },
-    /// In lower case. Without a new name, it is [`MOVE`] or a [placement](Renames::note_placement).
+    /// In lower case. Without a new name, it is [`MOVE`] or a [`placement`].
     Column {
         old: String,
         new: String,
@@ -52,6 +51,14 @@ const MOVE: Rename = Rename::Column {
     old: String::new(),
     new: String::new(),
 };
+
+/// Stands for the last [placement](Renames::note_placement) in a table.
+fn placement() -> Rename {
+    Rename::Column {
+        old: "*".to_owned(),
+        new: String::new(),
+    }
+}
 
 impl Rename {
     fn is_rename(&self) -> bool {
@@ -123,37 +130,23 @@ impl Renames {
         self.all.get(&(folded(table), MOVE)).copied().unwrap_or(0)
     }
 
-    /// Records that no later check can show where a column, or [`ALL`], was before transaction `number`. An
+    /// Records that no later check can show the order of a table's columns before transaction `number`. An
     /// empty name stands for all tables, or all databases.
-    pub(crate) fn note_placement(&mut self, number: u64, table: &Name, column: &str) {
+    pub(crate) fn note_placement(&mut self, number: u64, table: &Name) {
         // Placements must not displace renames.
-        let (table, old) = if self.len() < RENAMES_MAX / 2 {
-            (folded(table), column.to_owned())
+        let table = if self.len() < RENAMES_MAX / 2 {
+            folded(table)
         } else {
-            (Name::default(), ALL.to_owned())
+            Name::default()
         };
-        let new = String::new();
-        self.all
-            .insert_mut((table, Rename::Column { old, new }), number);
+        let number = number.max(self.last_placement(&table));
+        self.all.insert_mut((table, placement()), number);
     }
 
-    /// Returns the columns with a placement after transaction `number`, each with the last one.
-    pub(crate) fn placements(
-        &self,
-        table: &Name,
-        number: u64,
-    ) -> impl Iterator<Item = (&str, u64)> {
-        self.of(table).filter_map(move |(rename, at)| match rename {
-            Rename::Column { old, new } if new.is_empty() && !old.is_empty() && at > number => {
-                Some((&**old, at))
-            }
-            Rename::Column { .. } | Rename::Table { .. } => None,
-        })
-    }
-
-    /// Returns a column's present and former names in lower case.
-    pub(crate) fn former_column_names(&self, table: &Name, column: &str) -> BTreeSet<String> {
-        self.former_names(table, u64::MAX).of_column(column)
+    /// Returns the transaction of the last [`note_placement`](Self::note_placement), or 0.
+    pub(crate) fn last_placement(&self, table: &Name) -> u64 {
+        let key = (folded(table), placement());
+        self.all.get(&key).copied().unwrap_or(0)
     }
 
     pub fn extend(&mut self, other: &Renames) {

@@ -102,6 +102,15 @@ pub struct WantedTables {
     pub scn: Option<u64>,
 }
 
+/// Query parameters of `DELETE /v1/schema`.
+#[derive(Deserialize, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct SchemaRemoval {
+    /// Proceed although sinks or tokens may then get hidden data that has been renamed or copied.
+    #[serde(default)]
+    pub reveal: bool,
+}
+
 /// Query parameters of `GET /v1/schema/avro`.
 #[derive(Deserialize, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

@@ -22,8 +22,9 @@ use crate::binlog::{
     Wanted, WantedFiles, WantedPoint,
 };
 use crate::cdc::{
-    AvroSchemas, NewPlace, NewQueryServer, NewSink, NewSnapshot, QueryServerSet, SinkDetails,
-    SinkReset, StaleSelection, VerifyTable, WantedAvroSchemas, WantedChanges, WantedTables,
+    AvroSchemas, NewPlace, NewQueryServer, NewSink, NewSnapshot, QueryServerSet, SchemaRemoval,
+    SinkDetails, SinkReset, StaleSelection, VerifyTable, WantedAvroSchemas, WantedChanges,
+    WantedTables,
 };
 use crate::cluster::{
     Change, EventsQuery, ExpectedVoters, LeaderTransfer, NewLeader, NewPassword, NewUser,
@@ -142,7 +143,7 @@ pub const SCHEMA: Endpoint<(), WantedTables, (), Vec<KnownTable>> = at("GET /v1/
 pub const AVRO_SCHEMAS: Endpoint<(), WantedAvroSchemas, (), AvroSchemas> =
     at("GET /v1/schema/avro");
 pub const SNAPSHOT_SCHEMA: Endpoint<(), (), (), Operation> = at("POST /v1/schema");
-pub const REMOVE_SCHEMA: Endpoint<(), (), (), Done> = at("DELETE /v1/schema");
+pub const REMOVE_SCHEMA: Endpoint<(), SchemaRemoval, (), Done> = at("DELETE /v1/schema");
 pub const QUERY_SERVER: Endpoint<(), (), (), Option<QueryServerStatus>> =
     at("GET /v1/query-server");
 pub const SET_QUERY_SERVER: Endpoint<(), (), NewQueryServer, QueryServerSet> =

@@ -107,7 +107,7 @@ fn slow_move_is_found_while_no_stream_reads_and_outlasts_later_ddl() {
 }
 
 #[test]
-fn move_that_later_ddl_hides_is_refused_only_if_the_types_allow_a_leak() {
+fn move_that_later_ddl_hides_reveals_nothing() {
     let stage = Stage::start("column-order-lost", 1, Versions::all(Version::V8_4), &[]);
     stage.run(&["CREATE DATABASE shop"]);
     let node = stage.node();
@@ -122,13 +122,26 @@ fn move_that_later_ddl_hides_is_refused_only_if_the_types_allow_a_leak() {
         ),
         ("narrowed", unlogged, "ALTER TABLE shop.@ DROP ssn"),
         ("dropped", unlogged, "DROP TABLE shop.@"),
-        ("harmless", "DO 0", "ALTER TABLE shop.@ DROP age"),
+        (
+            "retyped",
+            "SET sql_log_bin = 0; ALTER TABLE shop.@ MODIFY ssn VARCHAR(40) AFTER id, \
+             MODIFY name VARCHAR(50) AFTER ssn; SET sql_log_bin = 1",
+            "DROP TABLE shop.@",
+        ),
+        (
+            "recreated",
+            unlogged,
+            "SET sql_log_bin = 0; DROP TABLE shop.@; SET sql_log_bin = 1; CREATE TABLE IF NOT EXISTS \
+             shop.@ (id INT PRIMARY KEY, name VARCHAR(50), ssn VARCHAR(50), age INT)",
+        ),
+        ("harmless", "DO 0", "ALTER TABLE shop.@ ADD KEY (age)"),
         ("last", "DO 0", "DO 0"),
     ];
     for (table, before, after) in scripts {
+        let len = if table == "retyped" { 40 } else { 50 };
         let script = format!(
-            "CREATE TABLE shop.@ (id INT PRIMARY KEY, name VARCHAR(50), ssn VARCHAR(50), age INT); {before}; \
-             INSERT INTO shop.@ (id, name, ssn) VALUES (1, 'name-@', 'hidden-@'); {after}"
+            "CREATE TABLE shop.@ (id INT PRIMARY KEY, name VARCHAR({len}), ssn VARCHAR(50), age INT); \
+             {before}; INSERT INTO shop.@ (id, name, ssn) VALUES (1, 'name-@', 'hidden-@'); {after}"
         );
         stage.run(&Vec::from_iter(script.replace('@', table).split("; ")));
     }
@@ -139,7 +152,7 @@ fn move_that_later_ddl_hides_is_refused_only_if_the_types_allow_a_leak() {
     });
     assert!(!lines.contains("hidden-"), "{lines}");
     assert!(lines.contains("name-harmless"), "{lines}");
-    assert_eq!(lines.matches("can no longer confirm").count(), 3, "{lines}");
+    assert_eq!(lines.matches("can no longer confirm").count(), 5, "{lines}");
 }
 
 #[test]
@@ -167,6 +180,44 @@ fn slow_move_before_the_first_read_reveals_nothing() {
     });
     assert!(!lines.contains("hidden-"), "{lines}");
     assert!(lines.contains("can no longer confirm"), "{lines}");
+}
+
+#[test]
+fn removed_history_forgets_no_move() {
+    let stage = Stage::start("column-order-removed", 1, Versions::all(Version::V8_4), &[]);
+    let (address, _receiver) = listen(VecDeque::new());
+    let node = stage.node();
+    stage.run(&[
+        "CREATE DATABASE shop",
+        "CREATE TABLE shop.users (id INT PRIMARY KEY, name VARCHAR(50), ssn VARCHAR(50))",
+    ]);
+    let rule = "--exclude-columns shop.users.ssn";
+    run(
+        &stage,
+        &format!("sinks add s --url http://{address}/ {rule}"),
+    );
+    stage.run(&[
+        "SET sql_log_bin = 0",
+        "ALTER TABLE shop.users MODIFY ssn VARCHAR(50) AFTER id",
+        "SET sql_log_bin = 1",
+        "INSERT INTO shop.users (id, name, ssn) VALUES (1, 'name-1', 'hidden-1')",
+    ]);
+    node.wait_output(&["sinks", "show", "s"], "has moved columns of shop.users");
+    stage.run(&[
+        "SET sql_log_bin = 0",
+        "ALTER TABLE shop.users MODIFY ssn VARCHAR(50) AFTER name",
+        "SET sql_log_bin = 1",
+    ]);
+    let (text, is_done) = node.command(&words("schema remove"), None);
+    assert!(!is_done && text.contains("hidden from sink s"), "{text}");
+    run(&stage, "schema remove --reveal");
+    run(&stage, "schema snapshot");
+    stage.run(&["INSERT INTO shop.users (id, name, ssn) VALUES (2, 'name-2', 'hidden-2')"]);
+    let replay = format!("changes --after earliest --until latest --skip-errors {rule}");
+    let lines = wait::until("the node has the last row", || {
+        Some(node.succeeds(&words(&replay))).filter(|lines| lines.contains("name-2"))
+    });
+    assert!(!lines.contains("hidden-"), "{lines}");
 }
 
 #[test]

@@ -3,16 +3,15 @@
 //! A table map without names does not show that unlogged DDL has moved a column past another of its type.
 //! But any DDL gives the table a new ID, as does an eviction from the server's table cache. So rows with a
 //! new ID wait until the source has shown the columns that the history has. If more DDL comes first, that
-//! may no longer show where [some columns](Unplaced) were.
+//! may no longer show their order.
 
-pub(crate) mod placements;
+mod placements;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::RangeInclusive;
 
-pub use self::placements::Unplaced;
 use crate::history::State;
 use crate::lineage::folded;
 use crate::{Definition, History, Name, Snapshot, SnapshotError, fold_case};
@@ -28,13 +27,13 @@ const NEIGHBORS_MAX: usize = 4_096;
 const RANGES_MAX: usize = 32;
 
 /// Whether the history's names apply to the columns of a table map.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ColumnOrder {
     Confirmed,
     /// Unlogged DDL has moved columns, perhaps before these rows were written.
     Moved,
-    /// No check can confirm the positions of these columns any more.
-    Lost(Unplaced),
+    /// No check can confirm the order any more.
+    Lost,
     Unchecked,
 }
 
@@ -61,7 +60,7 @@ impl StreamOrders {
             Some((_, confirmed)) if *confirmed == Some(id) => ColumnOrder::Confirmed,
             Some((answer, confirmed)) if number <= answer.through => {
                 *confirmed = Some(id).filter(|_| answer.order == ColumnOrder::Confirmed);
-                answer.order.clone()
+                answer.order
             }
             Some(_) | None => {
                 let question = Some((name.clone(), number));
@@ -174,14 +173,12 @@ impl CheckedOrders {
             return answer(ColumnOrder::Moved, moved - 1);
         }
         let mut through = next_confirmed.map_or(history.until, |range| range.start() - 1);
-        let mut order = ColumnOrder::Confirmed;
-        if let Some((unplaced, until)) = history.unplaced(&keys, number) {
-            through = through.min(until - 1);
-            order = ColumnOrder::Lost(unplaced);
+        let placed = history.last_placement(&keys);
+        if placed > number {
+            return answer(ColumnOrder::Lost, through.min(placed - 1));
         }
-        let lost = ColumnOrder::Lost(Unplaced::All);
-        if order == lost || !has_source {
-            return answer(lost, through);
+        if !has_source {
+            return answer(ColumnOrder::Lost, through);
         }
 
         // A check from before a rename was that of another table.
@@ -204,7 +201,10 @@ impl CheckedOrders {
                 is_shown &= !history.is_listed_unknown(key);
             }
         }
-        answer(if is_shown { order } else { lost }, through)
+        if !is_shown {
+            return answer(ColumnOrder::Lost, through);
+        }
+        answer(ColumnOrder::Confirmed, through)
     }
 
     fn through(&self, key: &Name) -> u64 {

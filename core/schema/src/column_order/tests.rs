@@ -79,15 +79,8 @@ fn each_unlogged_move_leaves_earlier_rows_in_doubt_for_all_nodes() {
     }
 }
 
-fn lost(columns: &[&str]) -> ColumnOrder {
-    let names = columns.iter().map(|name| name.to_string());
-    ColumnOrder::Lost(Unplaced::Columns(names.collect()))
-}
-
-const ALL_LOST: ColumnOrder = ColumnOrder::Lost(Unplaced::All);
-
 #[test]
-fn ddl_before_the_check_leaves_the_columns_that_it_places_in_doubt() {
+fn ddl_before_the_check_leaves_the_order_in_doubt_if_it_could_hide_a_move() {
     let swap = "RENAME TABLE t TO x, T TO t, x TO T";
     for (script, source, expected) in [
         (
@@ -118,29 +111,38 @@ fn ddl_before_the_check_leaves_the_columns_that_it_places_in_doubt() {
         (
             "ALTER TABLE t MODIFY ssn TEXT AFTER name",
             vec![("t", BEFORE)],
-            lost(&["ssn"]),
+            ColumnOrder::Lost,
         ),
         (
             "ALTER TABLE t RENAME COLUMN name TO n, RENAME u; ALTER TABLE u DROP N",
             vec![("u", "id INT, ssn TEXT")],
-            lost(&["n", "name"]),
+            ColumnOrder::Lost,
         ),
         (
             "ALTER TABLE t RENAME COLUMN unlogged TO ssn",
             vec![("t", SWAPPED)],
-            ALL_LOST,
+            ColumnOrder::Lost,
         ),
         (
             "DROP TABLE t; CREATE TABLE t (id INT, name TEXT, ssn TEXT)",
             vec![("t", BEFORE)],
-            ALL_LOST,
+            ColumnOrder::Lost,
         ),
-        ("DROP DATABASE d", vec![], ALL_LOST),
-        ("ALTER TABLE T ENGINE InnoDB", vec![("T", BEFORE)], ALL_LOST),
+        (
+            "CREATE TABLE IF NOT EXISTS t (id INT, name TEXT, ssn TEXT)",
+            vec![("t", BEFORE)],
+            ColumnOrder::Lost,
+        ),
+        ("DROP DATABASE d", vec![], ColumnOrder::Lost),
+        (
+            "ALTER TABLE T ENGINE InnoDB",
+            vec![("T", BEFORE)],
+            ColumnOrder::Lost,
+        ),
         (
             "ALTER TABLE T ENGINE InnoDB",
             vec![("t", "id NOVELTY")],
-            ALL_LOST,
+            ColumnOrder::Lost,
         ),
     ] {
         let mut node = Node::new();
@@ -164,7 +166,7 @@ fn shadow_table_is_checked_under_its_new_name_until_that_has_more_ddl() {
     for (script, columns, expected) in [
         (cutover, BEFORE, ColumnOrder::Confirmed),
         (cutover, SWAPPED, ColumnOrder::Moved),
-        (&twice, BEFORE, ALL_LOST),
+        (&twice, BEFORE, ColumnOrder::Lost),
     ] {
         let mut node = Node::new();
         node.history = tracked(&[("t", BEFORE), ("u", BEFORE)]);
@@ -181,10 +183,10 @@ fn read_does_not_confirm_the_order_in_rows_from_before_it() {
     let mut node = Node::new();
     ddl(&mut node.history, 11, "ALTER TABLE t ADD b NOVELTY");
     read(&mut node.history, 20, &[("t", BEFORE)]);
-    assert_eq!(node.judge(1, 15), ALL_LOST);
+    assert_eq!(node.judge(1, 15), ColumnOrder::Lost);
     assert_eq!(node.judge(1, 21), ColumnOrder::Confirmed);
     node.stream = StreamOrders::default();
-    assert_eq!(node.judge(1, 15), ALL_LOST);
+    assert_eq!(node.judge(1, 15), ColumnOrder::Lost);
 }
 
 #[test]
@@ -199,7 +201,7 @@ fn check_before_the_ddl_still_counts_for_a_later_stream() {
     node.source = vec![("t", SWAPPED)];
     node.stream = StreamOrders::default();
     assert_eq!(node.judge(1, 11), ColumnOrder::Confirmed);
-    assert_eq!(node.judge(2, 12), lost(&["ssn"]));
+    assert_eq!(node.judge(2, 12), ColumnOrder::Lost);
     assert_eq!(node.judge(3, 14), ColumnOrder::Confirmed);
 }
 
@@ -222,9 +224,9 @@ fn neither_a_new_source_nor_none_confirms_earlier_rows() {
     node.stream.judge(&name("t"), 1, 11);
     let check = node.stream.check(&node.history, |_| true).expect("asked");
     let step = node.checked.step(&node.history, &check, false);
-    assert!(matches!(step, OrderStep::Answer(answer) if answer.order == ALL_LOST));
+    assert!(matches!(step, OrderStep::Answer(answer) if answer.order == ColumnOrder::Lost));
     node.history.continue_after(11, Scn::new(1, 11));
-    assert_eq!(node.judge(1, 11), ALL_LOST);
+    assert_eq!(node.judge(1, 11), ColumnOrder::Lost);
 }
 
 #[test]

@@ -18,7 +18,6 @@ use self::tables::Caches;
 pub(crate) use self::tables::States;
 use super::charsets::fold_case;
 use super::column::position;
-use super::column_order::placements::ALL;
 use super::coverage::Coverage;
 use super::cursor::Cursor;
 use super::cutovers::ShadowAlters;
@@ -216,7 +215,7 @@ impl History {
             }
             _ if statement.is_uncertain || may_be_temporary && ddl.database_kind().is_none() => {
                 for effect in ddl.effects() {
-                    self.renames.note_placement(number, &effect.table, ALL);
+                    self.renames.note_placement(number, &effect.table);
                     self.set(number, &effect.table, State::Unknown);
                     self.update_references(number, &effect.table, |_| None);
                 }
@@ -337,7 +336,7 @@ impl History {
         let altered = self.altered(table, alteration, statement);
         // It may refer to columns that unlogged DDL has renamed.
         if altered.definition().is_none() {
-            self.renames.note_placement(number, table, ALL);
+            self.renames.note_placement(number, table);
         }
         self.set(number, table, altered);
     }
@@ -356,7 +355,7 @@ impl History {
 
     /// Marks all tables unknown, because statements before this transaction may have been missed.
     pub(crate) fn forget_all(&mut self, number: u64) {
-        self.renames.note_placement(number, &Name::default(), ALL);
+        self.renames.note_placement(number, &Name::default());
         self.reject_presumptions();
         self.set_incomplete();
         self.databases = Arc::default();

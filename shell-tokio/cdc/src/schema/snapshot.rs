@@ -242,6 +242,9 @@ impl<'a> Session<'a> {
         if status(node).await?.scn.generation() != began.generation() {
             return Err(SnapshotError::SourceChanged);
         }
+        if before.schema.as_ref().is_some_and(|schema| schema.stopped) {
+            Arc::make_mut(&mut history).distrust_earlier_order(began.number());
+        }
         let again = Arc::make_mut(&mut history).merge(snapshot, began.number());
         let replaces = kept.map_or(NO_HISTORY, |kept| kept.entry);
         tracker

@@ -2,7 +2,7 @@
 
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
-use kingbus_admin_api::cdc::{WantedAvroSchemas, WantedTables};
+use kingbus_admin_api::cdc::{SchemaRemoval, WantedAvroSchemas, WantedTables};
 use kingbus_admin_api::endpoints;
 use kingbus_api::schema::{ColumnDescription, KnownTable};
 
@@ -21,7 +21,13 @@ pub(crate) enum SchemaCommand {
     /// Read the source's table definitions now, and resume tracking if it was stopped
     Snapshot(NodeArgs),
     /// Delete the schema history, and stop tracking until the next snapshot
-    Remove(NodeArgs),
+    Remove {
+        #[command(flatten)]
+        node: NodeArgs,
+        /// Proceed although sinks or tokens may then get hidden data that has been renamed or copied
+        #[arg(long)]
+        reveal: bool,
+    },
 }
 
 #[derive(Debug, Args)]
@@ -62,8 +68,10 @@ impl SchemaCommand {
                 &node.client()?,
                 &endpoints::SNAPSHOT_SCHEMA,
             )?),
-            SchemaCommand::Remove(node) => {
-                node.client()?.call(&endpoints::REMOVE_SCHEMA)?;
+            SchemaCommand::Remove { node, reveal } => {
+                let removal = SchemaRemoval { reveal };
+                node.client()?
+                    .call(&endpoints::REMOVE_SCHEMA.query(&removal))?;
                 message(
                     "Removed the schema history. Column names come only from the binlog until the next \
                      `kingbus schema snapshot`.",

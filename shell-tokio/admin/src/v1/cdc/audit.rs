@@ -210,6 +210,19 @@ impl Inputs {
     }
 }
 
+/// Names the sinks and tokens from which columns or tables are hidden.
+pub(super) fn readers_with_exclusions(port: &Port, catalog: &Catalog) -> Vec<String> {
+    let sinks = sinks(port, catalog).into_iter().map(|(_, config)| config);
+    let sinks = sinks.filter(|sink| sink.stream.filter.has_exclusions());
+    let config = port.config.borrow();
+    let tokens = (config.admin.readers.iter())
+        .filter(|token| token.stream == config.stream_name() && token.tables.has_exclusions());
+    sinks
+        .map(|sink| format!("sink {}", sink.name))
+        .chain(tokens.map(|token| format!("token {}", token.name)))
+        .collect()
+}
+
 /// Omits a sink whose settings cannot be read, which raises an alert of its own.
 fn sinks(port: &Port, catalog: &Catalog) -> Vec<(Box<Assignment>, Config)> {
     let all = catalog.cdc.sinks.keys().filter_map(|name| {

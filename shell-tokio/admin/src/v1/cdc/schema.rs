@@ -8,13 +8,15 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use axum::{Extension, Json};
 use kingbus_admin_api::Done;
-use kingbus_admin_api::cdc::WantedTables;
+use kingbus_admin_api::cdc::{SchemaRemoval, WantedTables};
 use kingbus_api::refusal::Refusal;
 use kingbus_api::schema::KnownTable;
 use kingbus_binlog::scn::Scn;
 use kingbus_schema::{History, Selection, SourceTraits};
+use kingbus_store::node::handle::NodeHandle;
 use tracing::info;
 
+use super::audit::readers_with_exclusions;
 use crate::server::streaming::JsonArray;
 use crate::v1::cluster::operations::Started;
 use crate::{Port, error};
@@ -104,8 +106,23 @@ pub(crate) async fn read(port: Port) -> Result<Started, Response> {
     })
 }
 
-pub(crate) async fn delete(port: Port) -> Result<Json<Done>, Response> {
+pub(crate) async fn delete(
+    port: Port,
+    asked: Result<Query<SchemaRemoval>, QueryRejection>,
+) -> Result<Json<Done>, Response> {
+    let Query(asked) =
+        asked.map_err(|rejection| error(StatusCode::BAD_REQUEST, &rejection.body_text()))?;
     info!("request to remove the schema history");
-    port.done(|requests| async move { requests.set_schemas(None).await })
-        .await
+    let remove = async |node: Arc<NodeHandle>| {
+        let readers = readers_with_exclusions(&port, &node.applied_catalog().await?);
+        if !readers.is_empty() && !asked.reveal {
+            return Err(Refusal::rejected(format!(
+                "the schema history keeps renamed and copied data hidden from {}. Remove those first, or \
+                 accept that they may get such data with `kingbus schema remove --reveal`",
+                readers.join(", ")
+            )));
+        }
+        node.set_schemas(None).await
+    };
+    port.done(remove).await
 }
