@@ -133,6 +133,13 @@ impl Lines {
         }
     }
 
+    /// Takes note of rows that are not in the binlog. A consumer of only rows gets an error instead.
+    pub(crate) fn note_missing_rows(&mut self, what: &str) {
+        if !self.rows_only && !self.transaction.is_of_other(self.connection) {
+            self.omission.get_or_insert_with(|| what.to_owned());
+        }
+    }
+
     #[inline]
     pub(super) fn report_omission(&mut self, out: &mut Vec<u8>) {
         if let Some(what) = self.omission.take() {

@@ -324,9 +324,12 @@ impl Decoder {
             },
             kind::EXECUTE_LOAD_QUERY => {
                 self.report_statement(Vec::new());
+                self.lines.note_missing_rows("effect of LOAD DATA");
                 self.lines.put(out, Op::Statement, "", Some("LOAD DATA"));
             }
             kind::INCIDENT => {
+                self.lines
+                    .note_missing_rows("data that the source has lost");
                 self.lines
                     .put(out, Op::Incident, "", Some("the source lost events"));
                 self.end_unless_block(out);

@@ -65,7 +65,11 @@ impl Decoder {
                     None if self.lines.would_hide_statement() => {
                         self.lines.unreadable(out, None, STATEMENT_HAS_NO_ROWS)?;
                     }
-                    None => self.report_statement(accessed_databases(query)),
+                    None => {
+                        self.lines
+                            .note_missing_rows("effect of a statement-format write");
+                        self.report_statement(accessed_databases(query));
+                    }
                 }
                 self.put_statement(&statement, target, out);
                 self.end_unless_block(out);

@@ -127,8 +127,8 @@ impl ChangesArgs {
         };
         match consumer.run(&nodes, retry) {
             Ok(()) if consumer.printer.has_omissions() && !self.skip_errors => bail!(Incomplete(
-                "Rows were removed or replaced without row changes, so the output is incomplete. \
-                 --lines all also prints those statements."
+                "Rows were changed without row events, so the output is incomplete. --lines all \
+                 includes those statements, and --skip-errors accepts them."
                     .to_owned()
             )),
             Ok(()) => Ok(()),
