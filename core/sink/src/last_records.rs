@@ -2,6 +2,7 @@
 //!
 //! The sink remembers the last record that it has committed to each partition. It reads that record back
 //! whenever something may have been written without its knowledge: by an earlier epoch, or by a failed batch.
+//! It also does so if no commit marker follows the record.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,6 +15,13 @@ use kingbus_schema::Name;
 use crate::position_record::UnstoredRecords;
 use crate::topic_watch::{TopicState, fingerprint};
 
+/// Replaces a partition's last record after a loss, until the sink writes to it or a comparison reads it.
+const UNKNOWN: LastRecord = LastRecord {
+    offset: u64::MAX,
+    id: 0,
+    is_tombstone: false,
+};
+
 /// Records to read back from a topic. The answer has only the lost ones.
 #[derive(Clone, Debug)]
 pub struct RecordCheck {
@@ -25,6 +33,8 @@ pub struct RecordCheck {
     pub is_denied: bool,
     /// Whether anything may have been written after those records without the sink's knowledge.
     pub(crate) is_in_doubt: bool,
+    /// Whether a partition has no known record to read back.
+    pub(crate) is_incomplete: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -81,6 +91,8 @@ struct Topic {
     failed_batches: Option<u64>,
     /// The partitions whose end this epoch has seen. One without a leader shows it later than the others.
     seen: BTreeSet<i32>,
+    /// How many times in a row each partition has ended with its last record, and no commit marker.
+    unmarked: BTreeMap<i32, u8>,
     is_checking: bool,
     next_check: Option<RecordCheck>,
 }
@@ -108,7 +120,7 @@ impl LastRecords {
         let topic = self.topics.get(&fingerprint(&state.name));
         state.offsets.iter().any(|(partition, range)| {
             let record = topic.and_then(|topic| topic.records.get(partition));
-            record.is_some_and(|record| range.start <= record.offset)
+            record.is_some_and(|record| *record != UNKNOWN && range.start <= record.offset)
         })
     }
 
@@ -117,6 +129,7 @@ impl LastRecords {
         &mut self,
         state: &TopicState,
         ends: &BTreeMap<i32, u64>,
+        is_transactional: bool,
     ) -> Option<RecordCheck> {
         let name = fingerprint(&state.name);
         let written = state.last_records.iter();
@@ -124,8 +137,18 @@ impl LastRecords {
             .extend(written.map(|(partition, record)| (name, *partition, *record)));
         let topic = self.topics.entry(name).or_default();
         let mut is_due = false;
-        for partition in state.offsets.keys() {
-            is_due |= topic.seen.insert(*partition) && topic.records.contains_key(partition);
+        for (partition, range) in &state.offsets {
+            let record = topic.records.get(partition);
+            is_due |= topic.seen.insert(*partition) && record.is_some();
+            let is_last = record.is_some_and(|one| range.end.checked_sub(1) == Some(one.offset));
+            // The brokers write a marker shortly after the commit, so only its second absence counts.
+            if is_transactional && is_last {
+                let count = topic.unmarked.entry(*partition).or_default();
+                *count = count.saturating_add(1);
+                is_due |= *count == 2;
+            } else {
+                topic.unmarked.remove(partition);
+            }
         }
         // A request that has timed out can arrive at any time before this one.
         if !state.last_records.is_empty() {
@@ -135,7 +158,11 @@ impl LastRecords {
         if !is_due || topic.records.is_empty() {
             return None;
         }
-        let records = topic.records.iter().filter_map(|(partition, record)| {
+        let known = topic
+            .records
+            .iter()
+            .filter(|(_, record)| **record != UNKNOWN);
+        let records = known.filter_map(|(partition, record)| {
             let start = state.offsets.get(partition).map(|range| &range.start);
             let end = *start.or(ends.get(partition))?;
             let record = *record;
@@ -150,6 +177,7 @@ impl LastRecords {
             records,
             is_denied: false,
             is_in_doubt: has_grown || !self.was_released || self.failed_batches > 0,
+            is_incomplete: topic.records.values().any(|record| *record == UNKNOWN),
         };
         if std::mem::replace(&mut topic.is_checking, true) {
             topic.next_check = Some(check);
@@ -173,6 +201,9 @@ impl LastRecords {
     pub(crate) fn loaded(&mut self, topic: &str, records: BTreeMap<i32, LastRecord>) {
         let name = fingerprint(topic);
         let topic = self.topics.entry(name).or_default();
+        let unknown = topic.records.extract_if(.., |_, record| *record == UNKNOWN);
+        self.unstored
+            .extend(unknown.map(|(partition, _)| ((name, partition), None)));
         for (partition, record) in records {
             if !topic.records.contains_key(&partition) {
                 topic.newer.entry(partition).or_insert(record);
@@ -200,7 +231,7 @@ impl LastRecords {
         let has_lost = (lost.records.iter())
             .any(|(partition, one)| topic.records.get(partition) == Some(&one.record));
         if has_lost {
-            self.forget(&lost.topic);
+            self.forget(&lost.topic, Some(UNKNOWN));
         }
         let topic = self.topics.get_mut(&name).expect("it stays");
         let next = topic.next_check.take();
@@ -209,16 +240,23 @@ impl LastRecords {
         (has_lost, next)
     }
 
-    /// After a loss, any of a topic's records may be gone.
-    pub(crate) fn forget(&mut self, topic: &str) {
+    /// After a loss, any of a topic's records may be gone. A new topic has none that it could lose.
+    pub(crate) fn lost(&mut self, topic: &str, is_new: bool) {
+        self.forget(topic, (!is_new).then_some(UNKNOWN));
+    }
+
+    fn forget(&mut self, topic: &str, replacement: Option<LastRecord>) {
         let name = fingerprint(topic);
         self.acknowledged.retain(|(other, ..)| *other != name);
         self.recent.retain(|(other, _), _| *other != name);
         if let Some(topic) = self.topics.get_mut(&name) {
-            let partitions = std::mem::take(&mut topic.records).into_keys();
-            self.unstored
-                .extend(partitions.map(|partition| ((name, partition), None)));
-            topic.newer.clear();
+            topic.records.append(&mut topic.newer);
+            for partition in std::mem::take(&mut topic.records).into_keys() {
+                topic
+                    .records
+                    .extend(replacement.map(|record| (partition, record)));
+                self.unstored.insert((name, partition), replacement);
+            }
             topic.next_check = None;
         }
     }

@@ -156,6 +156,7 @@ impl TopicWatch {
         stored: &Assignment,
         config: &Config,
         version: Version,
+        is_transactional: bool,
     ) -> Consequences {
         let name = fingerprint(&state.name);
         let identity = state
@@ -186,14 +187,17 @@ impl TopicWatch {
                 stored,
                 config,
             ));
-            self.last_records.forget(&state.name);
+            self.last_records.lost(&state.name, known != identity);
             changes.extend(self.take_last_records(version));
         }
         if let Some(table) = self.beyond_the_log(state, known.is_some(), config) {
             changes.extend(mark_unchecked(table, stored, config, version));
         }
         let watched = self.topics.get(&name);
-        let check = watched.and_then(|watched| self.last_records.observe(state, &watched.ends));
+        let check = watched.and_then(|watched| {
+            self.last_records
+                .observe(state, &watched.ends, is_transactional)
+        });
         (changes, check)
     }
 
@@ -236,10 +240,13 @@ impl TopicWatch {
         version: Version,
     ) -> Consequences {
         let (has_lost, next) = self.last_records.checked(lost);
+        // The repair of a stale table reads the last records again.
+        let table = TableSet::Table((*lost.table).clone());
+        let is_incomplete = lost.is_incomplete && stored.delivery.stale.mark_of(&table).is_none();
         let mut changes = Vec::new();
         if has_lost {
             changes.extend(mark(&lost.table, StaleReason::TopicChanged, stored, config));
-        } else if lost.is_denied && lost.is_in_doubt {
+        } else if (lost.is_denied || is_incomplete) && lost.is_in_doubt {
             changes.extend(mark_unchecked(&lost.table, stored, config, version));
         }
         changes.extend(self.take_last_records(version));
@@ -314,7 +321,8 @@ pub(crate) fn notice(tables: &TableSet, reason: StaleReason) -> String {
     if reason == StaleReason::Unchecked {
         return format!(
             "cannot check the topic of {tables} for lost records, so it is stale. That needs the Read ACL, \
-             and with {LAST_RECORDS_MAX} partitions or more, --verify-interval"
+             a repair after an earlier loss, and with {LAST_RECORDS_MAX} partitions or more, \
+             --verify-interval"
         );
     }
     format!(

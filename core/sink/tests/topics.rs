@@ -16,7 +16,7 @@ use kingbus_sink::{TopicIdentity, TopicState, Worker, last_record};
 use serde_json::json;
 
 use crate::support::{Node, boundary, row};
-use crate::tables::stale;
+use crate::tables::{acknowledge, stale, update};
 
 fn start(node: &mut Node) {
     node.worker = Worker::new("s", NodeId(1));
@@ -97,7 +97,41 @@ fn next_epoch_repeats_an_unanswered_check_although_there_are_newer_records() {
     report(&mut node, &[(0, 6..6), (1, 0..0)]);
     assert_eq!(answer(&mut node, true), 0);
     assert_eq!(stale(&node), ["d.t topic-changed"]);
-    assert!(node.log.stored().delivery.last_records.is_empty());
+}
+
+#[test]
+fn record_without_a_commit_marker_is_read_back() {
+    for (end, checks) in [(1, 1), (2, 0)] {
+        let mut node = Node::new(json!({ "kafka": "k" }));
+        start(&mut node);
+        write(&mut node, 1, 0, false);
+        report(&mut node, &[(0, 1..1), (1, 0..0)]);
+        assert!(node.record_checks.is_empty());
+        report(&mut node, &[(0, end..end), (1, 0..0)]);
+        assert_eq!(node.record_checks.len(), checks);
+    }
+}
+
+#[test]
+fn acknowledged_loss_leaves_nothing_to_check_after_a_takeover() {
+    for is_written in [false, true] {
+        let mut node = Node::new(json!({ "kafka": "k", "on_stale": "alert" }));
+        start(&mut node);
+        write(&mut node, 1, 5, false);
+        report(&mut node, &[(0, 4..4), (1, 0..0)]);
+        let acknowledged = acknowledge(&node, "");
+        update(&mut node, acknowledged);
+        if is_written {
+            write(&mut node, 2, 4, false);
+        }
+        start(&mut node);
+        report(&mut node, &[(0, 6..6), (1, 0..0)]);
+        let mut check = node.record_checks.pop().expect("a check");
+        check.records.clear();
+        node.step(Input::RecordsChecked(check));
+        node.wait(2_000);
+        assert_eq!(stale(&node) == ["d.t unchecked"], !is_written);
+    }
 }
 
 #[test]
@@ -302,7 +336,6 @@ fn record_that_a_comparison_has_read_shows_a_second_loss() {
     start(&mut node);
     write(&mut node, 1, 5, false);
     report(&mut node, &[(0, 4..4), (1, 0..0)]);
-    assert!(node.log.stored().delivery.last_records.is_empty());
     let job = Job {
         tables: "d.t".to_owned(),
         ..Job::default()

@@ -124,3 +124,21 @@ fn slow_lost_records_are_noticed_although_others_have_their_offsets() {
     node.wait_output(&words("sinks show copy"), "has lost records");
     assert!(node.log().contains("has lost records"));
 }
+
+#[test]
+fn slow_lost_commit_marker_is_noticed() {
+    let stage = stage_with_table("kafka-marker");
+    let mut broker = Broker::start(&stage.scratch, &[]);
+    let options = format!("--kafka {} --topic quiet --tables d.t", broker.address());
+    run(&stage, &format!("sinks add s {options}"));
+    stage.run(&["INSERT INTO d.t VALUES (1, 'hidden')"]);
+    values_through(&broker, "quiet", "hidden");
+    broker.save_disk(0);
+    broker.cut_saved_marker(0, "quiet");
+    broker.restore_disk(0);
+    let node = stage.node();
+    node.wait_output(&words("sinks show s"), "has lost records");
+    stage.run(&["INSERT INTO d.t VALUES (2, 'later')"]);
+    let values = values_through(&broker, "quiet", "later");
+    assert!(values.iter().any(|value| value == "hidden"), "{values:?}");
+}

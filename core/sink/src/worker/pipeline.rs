@@ -180,9 +180,13 @@ impl Pipeline {
         lease: &mut Lease,
         activity: &mut Activity,
     ) -> Result<(), End> {
-        let consequences = self
-            .topics
-            .observe(state, stored, &self.config, facts.version);
+        let consequences = self.topics.observe(
+            state,
+            stored,
+            &self.config,
+            facts.version,
+            self.producer.is_transactional(),
+        );
         self.act_on_topic(consequences, lease, activity)
     }
 

@@ -150,6 +150,15 @@ impl Broker {
         self.thaw(id);
     }
 
+    /// Removes the commit marker at the end of a topic's first partition from the saved disk.
+    pub fn cut_saved_marker(&self, id: usize, topic: &str) {
+        const MARKER_BYTES: usize = 78;
+        let segment = format!("saved/{topic}-0/{:020}.log", 0);
+        let segment = self.servers[id].directory.join(segment);
+        let bytes = fs::read(&segment).expect("the first segment");
+        fs::write(segment, &bytes[..bytes.len() - MARKER_BYTES]).expect("written");
+    }
+
     /// Restarts a broker with the saved disk.
     pub fn restore_disk(&mut self, id: usize) {
         self.kill(id);

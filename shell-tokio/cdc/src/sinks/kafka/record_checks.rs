@@ -25,11 +25,15 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
+/// A transaction that hides a committed record for this long has lost its marker.
+const OPEN_TRANSACTION_TIMEOUT: Duration = Duration::from_secs(20);
 
 struct Checker {
     connector: Arc<Connector>,
     /// One that reads only committed records, and one that reads all.
     consumers: Option<[BaseConsumer<Callbacks>; 2]>,
+    /// Since when an open transaction has hidden a record in each topic.
+    hidden_since: BTreeMap<String, Instant>,
 }
 
 /// Answers each check, however many attempts that takes. Returns when the sink closes.
@@ -41,6 +45,7 @@ pub(super) fn serve(
     let mut checker = Checker {
         connector,
         consumers: None,
+        hidden_since: BTreeMap::new(),
     };
     let mut failed = VecDeque::new();
     let mut failing_since = None;
@@ -61,6 +66,7 @@ pub(super) fn serve(
         };
         match checker.find_lost(&check) {
             Ok(records) => {
+                checker.hidden_since.remove(&check.topic);
                 failing_since.take_if(|_| failed.is_empty());
                 check.is_denied = records.is_none();
                 check.records = records.unwrap_or_default();
@@ -116,6 +122,10 @@ impl Checker {
                 continue;
             }
             if watermarks(committed)?.1 <= offset {
+                let since = self.hidden_since.entry(check.topic.clone());
+                if since.or_insert_with(Instant::now).elapsed() >= OPEN_TRANSACTION_TIMEOUT {
+                    return Ok(Some([(*partition, *expected)].into()));
+                }
                 return Err(Error::new(
                     Code::Fail,
                     "an open transaction precedes its last record",
