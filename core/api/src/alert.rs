@@ -196,7 +196,7 @@ kinds! {
     CandidateIncomplete: Cluster,
     /// A comparison has found that a candidate's rows differ from the source's.
     CandidateDiffers: Cluster,
-    /// The source was promoted although its rows were known to differ.
+    /// The source was promoted although its rows were known to differ, or its binlog shows that they may.
     SourceDiffers: Cluster,
     /// The newest backup cannot be rolled forward to the end of the binlog.
     RecoveryGap: Cluster,

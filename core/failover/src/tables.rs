@@ -10,6 +10,7 @@ use std::sync::Arc;
 use kingbus_base::types::Tick;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::failover_state::Server;
+use kingbus_log::state::gaps::Doubt;
 use kingbus_mysql::{ObjectName, Observation, Privilege, Slice, Subject, printable};
 use serde::Serialize;
 
@@ -174,6 +175,11 @@ impl Topology<'_> {
     /// Describes a source that was promoted in spite of a known difference.
     pub(crate) fn inherited_difference(&self, source: &Server) -> Option<String> {
         let tables = self.view.differing_tables(source)?;
+        if tables == Doubt::Purged.entry() {
+            return Some(format!(
+                "{source} may differ from the former source in {tables}"
+            ));
+        }
         Some(format!(
             "{source} was promoted although it differed from the former source in {tables}"
         ))

@@ -1,14 +1,16 @@
-//! Reads transactions from a MySQL server's binlog, to see which are empty and when it applied them.
+//! Reads transactions from a server's binlog, to see which are empty or missing, and when it applied them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::BytesMut;
-use kingbus_binlog::event::{Checksum, FormatDescription, GtidEvent, Header, Query, kind};
+use kingbus_api::dump_errors::FATAL_ERROR_READING_BINLOG;
+use kingbus_binlog::event::{Checksum, FormatDescription, GtidEvent, Header, Query, kind, mariadb};
 use kingbus_binlog::gtid::{Gtid, GtidSet};
 use kingbus_protocol::packet::Inbound;
 
 use crate::reply::{ServerError, is_eof};
-use crate::{Failure, dump};
+use crate::substitutes::NO_SERVER;
+use crate::{Failure, HeaderReader, dump};
 
 /// The rest of a larger transaction is skipped with a new dump.
 const TRANSACTION_BYTES_MAX: usize = 1 << 20;
@@ -26,6 +28,9 @@ pub struct EmptyTransactionReader {
     open: Option<(Gtid, u32)>,
     bytes: usize,
     copies: Copies,
+    is_mariadb: bool,
+    /// MariaDB's domains in which a transaction was found. A restored server's binlog has no earlier ones.
+    domains: BTreeSet<u32>,
 }
 
 /// What a server's binlog shows of some transactions.
@@ -46,14 +51,12 @@ pub enum EmptySearch {
 }
 
 impl EmptyTransactionReader {
-    /// Makes the server send its events unchanged.
-    pub const SETUP: &str = "SET @master_binlog_checksum = @@GLOBAL.binlog_checksum, \
-        @source_binlog_checksum = @@GLOBAL.binlog_checksum";
-
     /// `executed` is the server's GTID set.
     pub fn new(wanted: GtidSet, executed: GtidSet) -> EmptyTransactionReader {
         EmptyTransactionReader {
             executed,
+            is_mariadb: !wanted.domain_ends().is_empty(),
+            domains: BTreeSet::new(),
             unread: wanted,
             inbound: Inbound::new(HEADER_BYTES_MAX),
             checksum: Checksum::None,
@@ -63,10 +66,39 @@ impl EmptyTransactionReader {
         }
     }
 
-    /// Returns the command to send on a new connection, after [`SETUP`](Self::SETUP).
+    /// Returns the statement that makes the server send its events unchanged.
+    pub fn setup(&self) -> String {
+        if !self.is_mariadb {
+            return "SET @master_binlog_checksum = @@GLOBAL.binlog_checksum, \
+                    @source_binlog_checksum = @@GLOBAL.binlog_checksum"
+                .to_owned();
+        }
+        // Outside strict mode, a position need not be in the binlog.
+        let mut starts = BTreeMap::new();
+        for (tsid, gno, _) in self.unread.ranges() {
+            let start = starts.entry(tsid.domain()).or_insert(Gtid { tsid, gno });
+            if gno < start.gno {
+                *start = Gtid { tsid, gno };
+            }
+        }
+        let mut ends = self.executed.domain_ends();
+        ends.retain(|domain, _| !starts.contains_key(&Some(*domain)));
+        let before = starts.into_values().filter(|start| start.gno > 1);
+        let before = before.map(|Gtid { tsid, gno }| Gtid { tsid, gno: gno - 1 });
+        let position = GtidSet::from_iter(ends.into_values().chain(before));
+        format!(
+            "{}, @slave_connect_state = '{position}'",
+            HeaderReader::SETUP
+        )
+    }
+
+    /// Returns the command to send on a new connection, after the [`setup`](Self::setup).
     pub fn command(&mut self) -> Vec<u8> {
         (self.inbound, self.bytes) = (Inbound::new(HEADER_BYTES_MAX), 0);
         // With server ID 0, the dump displaces no replica and does not wait for new events.
+        if self.is_mariadb {
+            return dump::mariadb_command(0, "");
+        }
         dump::command(0, &self.executed.minus(&self.unread))
     }
 
@@ -88,6 +120,10 @@ impl EmptyTransactionReader {
                 end if is_eof(end) => break,
                 error => {
                     let error = ServerError::parse(error).ok_or("malformed packet")?;
+                    // MariaDB's binlog has nothing from that server or that time.
+                    if self.is_mariadb && error.code == FATAL_ERROR_READING_BINLOG {
+                        break;
+                    }
                     return Err(error.to_string().into());
                 }
             }
@@ -99,6 +135,27 @@ impl EmptyTransactionReader {
         if let Some((gtid, id)) = self.open.take().filter(|_| is_empty) {
             self.copies.empty.entry(id).or_default().add(gtid);
         }
+    }
+
+    /// Takes the next GTID in MariaDB's binlog, which has each domain in ascending order.
+    fn passed(&mut self, gtid: Gtid) {
+        let domain = gtid.tsid.domain();
+        let mut earlier = GtidSet::new();
+        for (tsid, first, last) in self.unread.ranges() {
+            if tsid.domain() == domain && first <= gtid.gno {
+                earlier.add_range(tsid, first, last.min(gtid.gno));
+            }
+        }
+        self.unread.subtract(&earlier);
+        let missing = earlier.minus(&GtidSet::of(gtid));
+        if domain.is_some_and(|domain| !self.domains.insert(domain)) && !missing.is_empty() {
+            self.copies
+                .empty
+                .entry(NO_SERVER)
+                .or_default()
+                .union(&missing);
+        }
+        self.executed.add(gtid);
     }
 
     /// Returns `None` if the event is malformed.
@@ -120,6 +177,10 @@ impl EmptyTransactionReader {
                 if gtid.is_some() && begun.commit_timestamp != 0 {
                     (self.copies.first_applied_us).get_or_insert(begun.commit_timestamp);
                 }
+            }
+            kind::MARIADB_GTID => {
+                self.passed(mariadb::Begin::parse(event, self.checksum).ok()?.gtid);
+                self.bytes = event.len();
             }
             kind::QUERY if self.open.is_some() => {
                 let query = Query::parse(event, self.checksum).ok()?;

@@ -57,7 +57,7 @@ pub use release::{Release, SECONDS_TIMEOUT_MS_MIN};
 pub use row_reader::RowReader;
 pub use session::{FIRST_EVENT_MS_MAX, GREETING_MS_MAX, Session};
 pub use stored_binlog::{StoredFile, number, raised};
-pub use substitutes::{SubstituteQuestion, SubstituteSearch, SubstituteStep};
+pub use substitutes::{SubstituteQuestion, SubstituteSearch, SubstituteStep, Substitutes};
 pub use window::Window;
 
 /// Timeout for opening a TCP connection to a server.

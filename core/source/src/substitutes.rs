@@ -1,20 +1,23 @@
 //! Finds the stored transactions that a new source has only as empty ones, or only in `gtid_purged`.
 //!
 //! An operator makes those during an incident, so the search goes back through the stored transactions until
-//! it reaches one that the server had applied before the former source's last commit.
+//! it reaches one that the server had applied before the former source's last commit. MariaDB does not log
+//! that time, so its search has a fixed length.
 
 use std::collections::BTreeMap;
 
 use kingbus_api::search::{FoundTransaction, SearchKey};
 use kingbus_binlog::gtid::{Gtid, GtidSet};
 use kingbus_binlog::scn::Scn;
-use serde::Serialize;
+use kingbus_log::state::gaps::Doubt;
+use serde::{Deserialize, Serialize};
 
 use crate::empty_transaction::Copies;
 
 /// How many transactions are read first, and by what factor that grows.
 const WINDOW_FIRST: u64 = 1_000;
 const WINDOW_GROWTH: u64 = 8;
+const WINDOW_MARIADB: u64 = 10_000;
 
 /// Allows for the difference of two servers' clocks, and for times in whole seconds.
 const CLOCK_SLACK_US: u64 = 3_000_000;
@@ -22,8 +25,8 @@ const CLOCK_SLACK_US: u64 = 3_000_000;
 /// After this many substitutes, further empty transactions count without a look at the stored ones.
 const COMPARED_MAX: u64 = 1_000;
 
-/// Stands for the server ID of a GTID that was added to `gtid_purged`.
-const NO_SERVER: u32 = 0;
+/// Stands for the server ID of a GTID that was added to `gtid_purged`, or is missing from MariaDB's binlog.
+pub(crate) const NO_SERVER: u32 = 0;
 
 /// What the leader knows when it starts a search.
 #[derive(Clone, Debug, Serialize)]
@@ -38,6 +41,15 @@ pub struct SubstituteQuestion {
     pub server_id: u32,
     pub executed: GtidSet,
     pub purged: GtidSet,
+    /// Whether it has the last GTID, but neither its binlog nor a visit shows how it got that.
+    pub is_last_unseen: bool,
+}
+
+/// The result of a [`SubstituteSearch`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Substitutes {
+    pub gtids: GtidSet,
+    pub doubt: Option<Doubt>,
 }
 
 /// What a [`SubstituteSearch`] needs next.
@@ -47,7 +59,7 @@ pub enum SubstituteStep {
     Find(SearchKey),
     /// Read the source's copies, and call [`read`](SubstituteSearch::read).
     Read(GtidSet),
-    Done(GtidSet),
+    Done(Substitutes),
 }
 
 #[derive(Debug)]
@@ -62,14 +74,26 @@ pub struct SubstituteSearch {
     /// The empty copies that are still to be compared, by the server ID of their events.
     empty: BTreeMap<u32, GtidSet>,
     substitutes: GtidSet,
+    has_omitted: bool,
+}
+
+impl SubstituteQuestion {
+    fn is_mariadb(&self) -> bool {
+        self.last.tsid.domain().is_some()
+    }
 }
 
 impl SubstituteSearch {
     pub fn new(question: SubstituteQuestion) -> SubstituteSearch {
         SubstituteSearch {
-            question,
             earlier: None,
-            window_len: WINDOW_FIRST,
+            window_len: if question.is_mariadb() {
+                WINDOW_MARIADB
+            } else {
+                WINDOW_FIRST
+            },
+            question,
+            has_omitted: false,
             window: GtidSet::new(),
             since_us: None,
             empty: BTreeMap::new(),
@@ -89,8 +113,19 @@ impl SubstituteSearch {
             let start = end.saturating_sub(self.window_len).max(first);
             SubstituteStep::Find(SearchKey::Scn(Scn(start)))
         } else {
-            SubstituteStep::Done(self.substitutes.clone())
+            SubstituteStep::Done(Substitutes {
+                gtids: self.substitutes.clone(),
+                doubt: self.doubt(),
+            })
         }
+    }
+
+    fn doubt(&self) -> Option<Doubt> {
+        if self.has_omitted {
+            return Some(Doubt::Omitted);
+        }
+        let is_explained = self.substitutes.contains(&self.question.last);
+        (self.question.is_last_unseen && !is_explained).then_some(Doubt::Purged)
     }
 
     /// Takes `None` if kingbus has purged the transaction.
@@ -135,7 +170,7 @@ impl SubstituteSearch {
         let window = window.intersection(executed).minus(settled);
         let skipped = window.intersection(&executed.skipped(purged));
         // A purge takes the oldest transactions, so nothing earlier can be read.
-        if window.minus(&skipped).intersects(purged) {
+        if window.minus(&skipped).intersects(purged) || self.question.is_mariadb() {
             self.earlier = None;
         }
         self.window = window.minus(purged);
@@ -155,18 +190,22 @@ impl SubstituteSearch {
         for (tsid, first, last) in empty.ranges().filter(|(tsid, ..)| *tsid == gtid.tsid) {
             of_origin.add_range(tsid, first, last);
         }
-        // Replication keeps the server ID, also where a filter removes the contents. Only a filter that has
-        // emptied the last transaction counts.
         of_origin.subtract(&GtidSet::of(self.question.last));
         let is_last = gtid == self.question.last;
-        let is_replicated = !is_last
-            && server_id != self.question.server_id
-            && stored
-                .as_ref()
-                .is_some_and(|one| one.server_id == server_id);
+        // Replication keeps the server ID, even if a filter removes the contents. MariaDB then logs nothing.
+        let is_of_origin = |one: &FoundTransaction| one.server_id == server_id;
+        let may_be_filtered = self.question.is_mariadb()
+            || !is_last
+                && server_id != self.question.server_id
+                && stored.as_ref().is_some_and(is_of_origin);
         let has_contents = stored.map_or(is_last, |one| !one.is_empty);
-        if is_replicated {
+        // A filter has probably taken earlier rows too, so abandoning these would not make the data equal.
+        if may_be_filtered && has_contents {
+            self.has_omitted = true;
             empty.subtract(&of_origin);
+            empty.subtract(&GtidSet::of(gtid));
+        } else if may_be_filtered {
+            empty.subtract(&GtidSet::of(gtid));
         } else if !is_last && self.substitutes.count() >= COMPARED_MAX {
             empty.subtract(&of_origin);
             self.substitutes.union(&of_origin);
@@ -214,6 +253,16 @@ mod tests {
     /// Searches a server that has applied the transactions from `late` on after the last commit. Also returns
     /// how many it has read.
     fn search(late: u64, empty: &[(u32, &str)], purged: &str, settled: &str) -> (GtidSet, u64) {
+        let (found, count) = search_fully(late, empty, purged, settled);
+        (found.gtids, count)
+    }
+
+    fn search_fully(
+        late: u64,
+        empty: &[(u32, &str)],
+        purged: &str,
+        settled: &str,
+    ) -> (Substitutes, u64) {
         let mut search = SubstituteSearch::new(SubstituteQuestion {
             last: stored(LAST).gtid,
             first_number: 1,
@@ -221,6 +270,7 @@ mod tests {
             server_id: OWN,
             executed: set("1-100000"),
             purged: set(purged),
+            is_last_unseen: set(purged).contains(&stored(LAST).gtid),
         });
         let mut count = 0;
         loop {
@@ -263,6 +313,20 @@ mod tests {
         assert_eq!(found, set("99992:99994:99996"));
         let (found, _) = search(LAST, &[(ORIGIN, "99001-100000")], "", "");
         assert_eq!(found, set("100000"));
+    }
+
+    #[test]
+    fn filtered_contents_and_an_unexplained_purge_need_a_comparison() {
+        for (filtered, purged, expected) in [
+            ("99993", "", None),
+            ("99993-99994", "", Some(Doubt::Omitted)),
+            ("", "1-100000", Some(Doubt::Purged)),
+            ("", "100000", None),
+            ("", "1-99999", None),
+        ] {
+            let (found, _) = search_fully(LAST, &[(ORIGIN, filtered)], purged, "");
+            assert_eq!(found.doubt, expected, "{filtered} {purged}");
+        }
     }
 
     #[test]

@@ -122,6 +122,7 @@ fn corrupt_status(node: u64, corruption: &Corruption, text: &str) -> Status {
         abandonments: Vec::new(),
         promoted_without: Default::default(),
         source_unchecked: false,
+        source_doubt: None,
         differing_servers: Default::default(),
         scn: Default::default(),
         first_scn: Default::default(),

@@ -13,7 +13,7 @@ use kingbus_platform::secret::Keys;
 use kingbus_platform::tls::Stream;
 use kingbus_source::{
     Copies, EmptySearch, EmptyTransactionReader, FIRST_EVENT_MS_MAX, Failure, HeaderReader, Input,
-    Output, Retry, Session, SubstituteQuestion, SubstituteSearch, SubstituteStep,
+    Output, Retry, Session, SubstituteQuestion, SubstituteSearch, SubstituteStep, Substitutes,
 };
 use kingbus_sql_client::error::SqlFault;
 use kingbus_sql_client::{Options, SqlClient};
@@ -100,7 +100,7 @@ pub(crate) async fn find_substitutes(
     node: &NodeHandle,
     source: &SourceDefinition,
     question: SubstituteQuestion,
-) -> Result<GtidSet, Failure> {
+) -> Result<Substitutes, Failure> {
     let executed = question.executed.clone();
     let mut search = SubstituteSearch::new(question);
     loop {
@@ -131,7 +131,7 @@ async fn read_copies(
         };
         let mut client =
             SqlClient::connect(source, &identity.keys, &identity.logins, options).await?;
-        client.rows(EmptyTransactionReader::SETUP).await?;
+        client.rows(&reader.setup()).await?;
         client.send(&reader.command()).await?;
         loop {
             client.receive().await?;

@@ -73,7 +73,7 @@ fn back_up(operator: &Operator, server: &Server) -> String {
     result["name"].as_str().expect("a name").to_owned()
 }
 
-fn mysqlbinlog(version: Version, arguments: &[&str]) -> String {
+pub(super) fn mysqlbinlog(version: Version, arguments: &[&str]) -> String {
     let mut command = Command::new(mysql_tool_of(version, "mysqlbinlog"));
     let output = command
         .args(["--no-defaults", "-v"])
@@ -448,7 +448,7 @@ fn slow_gtids_in_gtid_purged_are_recognized_after_a_transaction_of_another_origi
 }
 
 #[test]
-fn slow_skipped_transaction_before_a_real_one_is_recognized_and_a_filtered_one_is_not() {
+fn slow_skipped_transaction_before_a_real_one_is_abandoned_and_a_filtered_one_needs_a_comparison() {
     for version in [Version::V8_4, Version::V5_7] {
         let (mut set, operator, _proxy) = beside_a_tool("accept-loss-middle", version);
         let (source, promoted) = (&set.servers[0], &set.servers[1]);
@@ -478,7 +478,8 @@ fn slow_skipped_transaction_before_a_real_one_is_recognized_and_a_filtered_one_i
             operator.run(&accept).expect(0, "").json()["abandoned"],
             skipped
         );
-        set.wait_cleared(&["promoted-too-early", "source-differs"]);
+        set.wait_cleared(&["promoted-too-early"]);
+        set.wait_alert("source-differs", "has filtered out");
         let changes = operator.run("changes --after earliest --until latest --tables shop.items");
         assert!(!changes.expect(0, "salt").output.contains("milk"));
     }

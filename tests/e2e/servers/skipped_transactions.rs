@@ -8,8 +8,11 @@ use kingbus_harness::mysqld::{REPL, Server, Version};
 use kingbus_harness::operator::Operator;
 use kingbus_harness::proxy::Mode;
 use kingbus_harness::replica_set::{Layout, ReplicaSet};
+use kingbus_harness::wait;
 
-use super::accept_loss::{commit_by_hand, replica_of_node, wait_refused, write_unreplicated};
+use super::accept_loss::{
+    commit_by_hand, mysqlbinlog, replica_of_node, wait_refused, write_unreplicated,
+};
 use super::catch_up::{beside_a_tool, kill_source, promote};
 
 /// Commits a transaction, and returns its GTID.
@@ -94,14 +97,35 @@ fn slow_gap_that_gtid_slave_pos_covers_is_found() {
 }
 
 #[test]
-fn slow_new_source_with_unstored_gtids_from_a_dump_stops_the_replicas() {
-    const LOADED: &str = "aaaaaaaa-aaaa-aaaa-aaaa-aaaaaaaaaaaa:1-2";
+fn slow_transaction_that_mariadb_has_skipped_before_others_needs_a_comparison() {
+    for version in [Version::Maria10_11, Version::Maria11_8] {
+        let (mut set, _operator, _proxy) = beside_a_tool("skipped-middle", version);
+        let (source, promoted) = (&set.servers[0], &set.servers[1]);
+        source.run(&["CREATE TABLE shop.large (data LONGBLOB)"]);
+        source.run(&["INSERT INTO shop.large VALUES (REPEAT('x', 2000000))"]);
+        wait_same_executed(source, promoted);
+        promoted.run_translated(&["STOP REPLICA"]);
+        source.run(&["INSERT INTO shop.items VALUES (2, 'milk')"]);
+        let position: String = source.row("SELECT @@gtid_binlog_pos").expect("a position");
+        promoted.run(&[&format!("SET GLOBAL gtid_slave_pos = '{position}'")]);
+        source.run(&["INSERT INTO shop.items VALUES (4, 'salt')"]);
+        promoted.run_translated(&["START REPLICA"]);
+        wait_same_executed(source, promoted);
+        kill_source(&mut set);
+        promote(&set.servers[1]);
+        set.servers[1].run(&["INSERT INTO shop.items VALUES (5, 'oats')"]);
+        set.wait_alert("source-differs", "filtered out or skipped");
+    }
+}
+
+/// Starts a source and a replica that is no candidate.
+fn without_candidates(name: &str) -> (ReplicaSet, Operator) {
     let layout = Layout {
         managed: false,
         semi_sync: false,
         ..Layout::PAIR
     };
-    let mut set = ReplicaSet::start("skipped-dump", layout);
+    let set = ReplicaSet::start(name, layout);
     let mut operator = Operator::of(
         &set.scratch,
         &set.cluster.nodes[0],
@@ -109,7 +133,41 @@ fn slow_new_source_with_unstored_gtids_from_a_dump_stops_the_replicas() {
     );
     operator.export("KINGBUS_SOURCE_PASSWORD", REPL);
     wait_same_executed(&set.servers[0], &set.servers[1]);
+    (set, operator)
+}
+
+#[test]
+fn slow_unwatched_server_that_has_purged_the_last_transaction_needs_a_comparison() {
+    let (mut set, operator) = without_candidates("skipped-purged");
     let replica = replica_of_node(&set, "connected");
+    let (source, promoted) = (&set.servers[0], &set.servers[1]);
+    promoted.run(&["STOP REPLICA", "SET GLOBAL super_read_only = OFF"]);
+    source.run(&["INSERT INTO shop.writes VALUES (NULL, 0, 0)"]);
+    wait_same_executed(source, &replica);
+    let subtract = format!(
+        "SELECT GTID_SUBTRACT(@@GLOBAL.gtid_executed, '{}')",
+        promoted.executed()
+    );
+    commit_by_hand(promoted, &source.row::<String>(&subtract).expect("a set"));
+    wait::until("it is purged", || {
+        promoted.purge(&promoted.newest_binlog());
+        (promoted.binlog_files().len() == 1).then_some(())
+    });
+    kill_source(&mut set);
+    promote(&set.servers[1]);
+    let set_source = format!("source set --host {} --user {REPL}", set.address(1));
+    operator
+        .run(&set_source)
+        .expect(3, "its binlog does not show");
+    operator.run(&set_source).expect(0, "");
+}
+
+#[test]
+fn slow_new_source_with_unstored_gtids_from_a_dump_stops_the_readers() {
+    const LOADED: &str = "aaaaaaaa-aaaa-aaaa-aaaa-aaaaaaaaaaaa:1-2";
+    let (mut set, operator) = without_candidates("skipped-dump");
+    let replica = replica_of_node(&set, "connected");
+    let before = set.status().expect("a status");
     kill_source(&mut set);
     let promoted = &set.servers[1];
     promote(promoted);
@@ -122,4 +180,18 @@ fn slow_new_source_with_unstored_gtids_from_a_dump_stops_the_replicas() {
     set.cluster.wait_executed(&promoted.executed());
     wait_refused(&replica, LOADED);
     assert!(replica.rows::<u64>("SELECT id FROM shop.writes").is_empty());
+
+    let changes = |after: &str| operator.run(&format!("changes --after {after} --until latest"));
+    changes(&before["scn"].to_string()).expect(1, "could not get");
+    let after = set.status().expect("a status");
+    changes(&after["scn"].to_string()).expect(0, "");
+    let read = |status: &serde_json::Value| {
+        let (port, file) = (set.cluster.nodes[0].port(), &status["binlog"]["file"]);
+        let file = file.as_str().expect("a name");
+        let line = format!("-R -h127.0.0.1 -P{port} -u{REPL} -p{REPL} --to-last-log {file}");
+        mysqlbinlog(promoted.version(), &Vec::from_iter(line.split(' ')))
+    };
+    let (crossing, later) = (read(&before), read(&after));
+    assert!(crossing.contains("could not get"), "{crossing}");
+    assert!(later.contains("INSERT INTO `shop`.`writes`"), "{later}");
 }

@@ -397,6 +397,10 @@ impl Applied {
                 change: SafeguardChange::ComparedAny(server, seen, result),
                 ..
             } => self.catalog.record_comparison(server, *seen, result),
+            Command::Safeguard {
+                change: SafeguardChange::Doubt(server, doubt),
+                ..
+            } => self.doubt_source(server, *doubt),
             Command::Safeguard { change, .. } => {
                 self.keeping_differences(|catalog| catalog.change_safeguard(change))
             }
@@ -426,9 +430,8 @@ impl Applied {
                 for set in [&mut self.skipped, &mut self.purged, &mut self.executed] {
                     set.union(&lacking);
                 }
-                if !lacking.is_empty() && self.rules().marks_gaps_in_sinks {
-                    let scn = self.scn();
-                    self.catalog.cdc.note_gap(scn, self.index);
+                if !lacking.is_empty() {
+                    self.note_gap();
                 }
             }
         }

@@ -12,6 +12,7 @@ pub mod consumers;
 pub mod delivery;
 pub mod failover_state;
 pub mod former_streams;
+pub mod gaps;
 pub mod index;
 pub mod intents;
 pub mod legacy;

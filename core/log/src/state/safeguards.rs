@@ -11,6 +11,7 @@ use super::applied::Applied;
 use super::catalog::{Catalog, SourceDefinition};
 use super::failover_state::{CANDIDATES_MAX, FailoverChange, Server};
 use super::former_streams::FormerStreams;
+use super::gaps::{Doubt, Gap};
 use super::intents::Cause;
 use super::source_events::SourceEvents;
 pub use super::stored::DIFFERENCES_VERSION;
@@ -61,6 +62,8 @@ pub struct Safeguards {
     /// `None` if the source has no scheduled events, or too many.
     pub source_events: Option<SourceEvents>,
     pub abandonments: Vec<Abandonment>,
+    /// Where the store has skipped GTIDs, oldest first.
+    pub gaps: Vec<Gap>,
 }
 
 pub const DIFFERING_TABLES_MAX: usize = 16;
@@ -129,6 +132,8 @@ pub enum SafeguardChange {
     Abandon(Box<AcceptedLoss>),
     /// Like `Compared`, but the server need not be a candidate.
     ComparedAny(Server, ComparedServer, ComparisonResult),
+    /// Applies only if the server is still the source.
+    Doubt(Server, Doubt),
 }
 
 impl Safeguards {
@@ -457,7 +462,9 @@ impl Catalog {
                     .take_if(|_| Some(server) == source.as_ref());
             }
             SafeguardChange::SourceEvents(events) => safeguards.source_events.clone_from(events),
-            SafeguardChange::Abandon(_) | SafeguardChange::ComparedAny(..) => {
+            SafeguardChange::Abandon(_)
+            | SafeguardChange::ComparedAny(..)
+            | SafeguardChange::Doubt(..) => {
                 unreachable!("it is applied on its own")
             }
             SafeguardChange::Released(server) => {

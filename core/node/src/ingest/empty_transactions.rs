@@ -5,7 +5,7 @@ use kingbus_api::facts::SourceFacts;
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_log::state::catalog::Command;
 use kingbus_log::state::safeguards::SafeguardChange;
-use kingbus_source::{FIRST_EVENT_MS_MAX, SubstituteQuestion};
+use kingbus_source::{FIRST_EVENT_MS_MAX, SubstituteQuestion, Substitutes};
 
 use super::IngestHandler;
 use crate::io::{Effect, SourceEffect};
@@ -35,8 +35,22 @@ impl IngestHandler<'_> {
                     skipped.add_range(tsid, end + 1, last.gtid.gno);
                 }
             }
-            return self.checked_empty(skipped.intersection(&applied.executed).minus(&settled));
+            let gtids = skipped.intersection(&applied.executed).minus(&settled);
+            if !gtids.is_empty() {
+                return self.checked_empty(Substitutes { gtids, doubt: None });
+            }
         }
+        let mut resolved = facts.clone();
+        resolved.resolve(&applied.executed);
+        let logged = (applied.executed.executed_by(&facts.executed)).minus(&resolved.purged);
+        let candidate = applied
+            .catalog
+            .failover_state
+            .candidate(&definition.server());
+        let is_last_unseen = candidate.is_none()
+            && resolved.executed.contains(&last.gtid)
+            && !logged.contains(&last.gtid)
+            && !settled.contains(&last.gtid);
         self.out.push_back(Effect::Source(SourceEffect::CheckEmpty {
             epoch: self.ingest.epoch,
             definition: definition.clone(),
@@ -45,27 +59,40 @@ impl IngestHandler<'_> {
                 first_number: applied.first_scn().number(),
                 settled,
                 server_id: facts.server_id,
-                executed: facts.executed.clone(),
-                purged: facts.purged.clone(),
+                executed: resolved.executed,
+                purged: resolved.purged,
+                is_last_unseen,
             }),
         }));
     }
 
     /// If the proposal is dropped, the check is repeated.
-    pub(super) fn checked_empty(&mut self, mut empty: GtidSet) {
+    pub(super) fn checked_empty(&mut self, found: Substitutes) {
         let catalog = &self.node.applied.catalog;
         let (Some(_), Some(source)) = (catalog.safeguards.unchecked_gtid, &catalog.source) else {
             return;
         };
+        let mut empty = found.gtids;
         if let Some(recorded) = catalog.safeguards.promoted_without.get(&source.server()) {
             empty.union(recorded);
         }
         let gtids = Some(empty).filter(|empty| !empty.is_empty());
-        let command = Command::Safeguard {
-            by: 0,
-            number: 0,
-            change: SafeguardChange::PromotedWithout(source.server(), gtids),
-        };
-        self.consensus.propose_command(self.node, &command);
+        let doubt = found
+            .doubt
+            .map(|doubt| SafeguardChange::Doubt(source.server(), doubt));
+        // The last change ends the check.
+        let changes = doubt
+            .into_iter()
+            .chain([SafeguardChange::PromotedWithout(source.server(), gtids)]);
+        for change in changes {
+            let command = Command::Safeguard {
+                by: 0,
+                number: 0,
+                change,
+            };
+            if !self.consensus.propose_command(self.node, &command) {
+                return;
+            }
+        }
     }
 }

@@ -116,7 +116,10 @@ pub enum SourceInput {
     /// From a spare connection.
     Spare { id: SpareId, report: SpareReport },
     /// The result of [`SourceEffect::CheckEmpty`].
-    CheckedEmpty { epoch: Epoch, empty: GtidSet },
+    CheckedEmpty {
+        epoch: Epoch,
+        empty: kingbus_source::Substitutes,
+    },
 }
 
 /// An effect on the source connection.

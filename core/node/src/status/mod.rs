@@ -65,6 +65,9 @@ impl Reporter<'_> {
                 .map(|(server, gtids)| (server.to_string(), gtids.clone()))
                 .collect(),
             source_unchecked: safeguards.unchecked_gtid.is_some(),
+            source_doubt: (self.node.applied.catalog.source.as_ref())
+                .and_then(|source| safeguards.doubt(&source.server()))
+                .map(|doubt| doubt.entry().to_owned()),
             differing_servers: (safeguards.differing_uuids.iter())
                 .map(|(server, uuid)| (server.to_string(), *uuid))
                 .collect(),

@@ -15,7 +15,7 @@ use kingbus_admin_api::source::{NewCa, Precheck, SourceSettings, leaders_source}
 use kingbus_api::refusal::ErrorCode;
 use kingbus_api::states::Commits;
 use kingbus_api::status::SourceStatus;
-use kingbus_binlog::gtid::GtidSet;
+use kingbus_api::status::Status;
 use kingbus_platform::config::new_source::NewSource;
 use kingbus_platform::config::{parse_start, user_input};
 use serde_json::Value;
@@ -308,20 +308,29 @@ fn set(client: &Client, source: &SourceArgs, force: bool, stall: &StallArgs) -> 
     status::await_empty_check(client)?;
     match stored {
         Some(stored) if !stored.binlog.file.is_empty() && body.start.is_none() => {
-            require_no_gap(client, &stored.executed)
+            require_same_data(&stored, &status::fetch_status(client)?.status)
         }
         Some(_) | None => Ok(()),
     }
 }
 
-/// Fails if the store has skipped GTIDs since it had these.
-fn require_no_gap(client: &Client, stored: &GtidSet) -> Result<()> {
-    let gap = status::fetch_status(client)?.status.purged.minus(stored);
+/// Fails if the store has skipped GTIDs in between, or has come to doubt the source.
+fn require_same_data(before: &Status, after: &Status) -> Result<()> {
+    let gap = after.purged.minus(&before.executed);
     if !gap.is_empty() {
         bail!(Incomplete(format!(
             "The source has {gap}, but not in its binlog, as after loading a dump. kingbus cannot get those \
              transactions, so replicas and consumers that need them are refused. Rebuild them, and take a \
              new backup."
+        )));
+    }
+    let is_new = after.source_doubt != before.source_doubt
+        || after.source.host != before.source.host
+        || after.source.port != before.source.port;
+    if let Some(doubt) = after.source_doubt.as_ref().filter(|_| is_new) {
+        bail!(Incomplete(format!(
+            "kingbus replicates from the new source, but it may differ from the former one in {doubt}. The \
+             sinks' tables are stale. Compare a replica with `kingbus replicas compare`."
         )));
     }
     Ok(())

@@ -105,6 +105,7 @@ impl Command {
                 | SafeguardChange::PromotedWithout(..)
                 | SafeguardChange::SourceEvents(_)
                 | SafeguardChange::ComparedAny(..)
+                | SafeguardChange::Doubt(..)
                 | SafeguardChange::Abandon(_) => {
                     seventh(v6::Command::Safeguard { by, number, change })
                 }

@@ -22,6 +22,7 @@ use crate::state::cdc::CdcChange;
 use crate::state::delivery::LastRecord;
 use crate::state::failover_state::{FailoverChange, PolicyUpdate, Server};
 use crate::state::former_streams::FormerStreams;
+use crate::state::gaps::Gap;
 use crate::state::safeguards::{Quarantine, SafeguardChange, Safeguards};
 use crate::state::schemas::{NewSchemas, SchemaParts};
 use crate::state::source_events::SourceEvents;
@@ -60,6 +61,7 @@ enum Field {
     SinkTopicEnds(BTreeMap<String, Vec<u64>>),
     LastNonempty(LastNonempty),
     SinkLastRecords(BTreeMap<String, BTreeMap<(u32, i32), LastRecord>>),
+    Gaps(Vec<Gap>),
 }
 
 /// What a state and its base have in addition to version 2.
@@ -153,6 +155,7 @@ impl Field {
             | Field::UncheckedGtid(_)
             | Field::SinkTopicEnds(_)
             | Field::LastNonempty(_)
+            | Field::Gaps(_)
             | Field::SinkLastRecords(_) => Version(7),
         }
     }
@@ -178,6 +181,7 @@ impl Field {
             unchecked_gtid,
             source_events,
             abandonments,
+            gaps,
         } = applied.catalog.safeguards.clone();
         let reasons = applied.catalog.cdc.earlier_reasons();
         let deliveries = applied.catalog.cdc.deliveries.iter();
@@ -224,6 +228,7 @@ impl Field {
             (!ends.is_empty()).then_some(Field::SinkTopicEnds(ends)),
             applied.last_nonempty.map(Field::LastNonempty),
             (!last_records.is_empty()).then_some(Field::SinkLastRecords(last_records)),
+            (!gaps.is_empty()).then_some(Field::Gaps(gaps)),
         ];
         let fields: Vec<Field> = fields.into_iter().flatten().collect();
         assert!(
@@ -250,6 +255,7 @@ impl Field {
             Field::PromotedWithout(servers) => safeguards.promoted_without = servers,
             Field::SourceEvents(events) => safeguards.source_events = Some(events),
             Field::Abandonments(all) => safeguards.abandonments = all,
+            Field::Gaps(gaps) => safeguards.gaps = gaps,
             Field::UncheckedGtid(gtid) => safeguards.unchecked_gtid = Some(gtid),
             Field::LastNonempty(last) => applied.last_nonempty = Some(last),
             Field::HeldBack(servers) => safeguards.held_back = servers,

@@ -2,7 +2,8 @@
 //! transactions, because they precede the start of the stream or are stored in an earlier file.
 
 use bytes::Bytes;
-use kingbus_api::dump::Gaps;
+use kingbus_api::dump::{Gaps, OnAbandoned};
+use kingbus_api::dump_errors::DumpError;
 use kingbus_base::types::{Coordinate, Index, Span};
 use kingbus_binlog::event::{
     Checksum, Header, for_mid_file_start, make_gap_incident, make_rotate, parse_previous_gtids,
@@ -106,6 +107,36 @@ impl Cursor {
                 view.unix_s.filter(|_| !before.contains_set(executed))
             }
         }
+    }
+
+    /// Ends a dump by position if the store has skipped GTIDs just before this file, and says so.
+    pub(super) fn refuse_at_skipped(
+        &mut self,
+        chunk: &ChunkRow,
+        view: &View<'_>,
+        effects: &mut Vec<CursorEffect>,
+    ) -> bool {
+        let Some(reached) = &mut self.reached else {
+            return false;
+        };
+        let passed = std::mem::replace(reached, self.next)..self.next;
+        let mut gaps = view.applied.catalog.safeguards.gaps.iter();
+        let missing = || view.applied.skipped.minus(&self.request.executed);
+        if !chunk.begins_file
+            || self.request.on_abandoned != OnAbandoned::Refuse
+            || !gaps.any(|gap| passed.contains(&gap.entry))
+            || missing().is_empty()
+        {
+            return false;
+        }
+        let text = format!(
+            "The source has transactions after this position that are not in its binlog. Reload this client. \
+             kingbus could not get the GTIDs '{}'",
+            missing()
+        );
+        self.ended = true;
+        effects.push(CursorEffect::Refuse(DumpError::Purged, text));
+        true
     }
 
     /// Handles a gap before this chunk, if there is one. Returns false if the chunk cannot be sent yet.

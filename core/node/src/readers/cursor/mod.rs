@@ -184,6 +184,8 @@ pub(crate) struct Cursor {
     pub(crate) abandonments: Option<usize>,
     /// What a dump from a binlog position must not reach.
     barred: Option<Box<Abandoned>>,
+    /// The last chunk that such a dump has reached, or the entry at which it began.
+    reached: Option<Index>,
 }
 
 /// Whether the cursor made progress.
@@ -237,6 +239,7 @@ impl Cursor {
                 OnAbandoned::Decode(known) => Some(known),
             },
             barred: view.applied.abandoned().barring(&request).map(Box::new),
+            reached: None,
             request,
         };
         if let Some(coordinate) = cursor.request.place.take() {
@@ -388,6 +391,9 @@ impl Cursor {
         }
         if !matches!(self.start, Start::Found) {
             return self.find_start(view, effects);
+        }
+        if self.request.place.is_some() {
+            self.reached.get_or_insert(self.next);
         }
         if self.next > view.visible() {
             return self.end_step(view, effects);

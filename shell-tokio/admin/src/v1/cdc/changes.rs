@@ -120,6 +120,14 @@ async fn begin(
             found => break found?,
         }
     };
+    if let Position::Scn(scn) = after {
+        let checked = node
+            .applied_catalog()
+            .await?
+            .safeguards
+            .check_no_gap_after(scn);
+        checked.map_err(|refusal| (StatusCode::GONE, refusal))?;
+    }
     if !catalog.safeguards.abandonments.is_empty()
         && matches!(
             after,
