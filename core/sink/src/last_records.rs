@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use kingbus_api::sink_tables::TableSet;
 use kingbus_base::fingerprint::Fingerprint;
 use kingbus_base::injected::{Bug, injected};
 use kingbus_log::state::delivery::{Delivery, DeliveryChange, LAST_RECORDS_MAX, LastRecord};
@@ -50,6 +51,16 @@ pub fn last_record(offset: u64, id: &[u8], value: &[u8]) -> LastRecord {
         offset,
         id: Fingerprint::of(&id) as u32,
         is_tombstone: value.is_empty(),
+    }
+}
+
+impl RecordCheck {
+    /// Whether the log has a loss in the topic, but no stale mark whose repair would read the last records.
+    pub(crate) fn follows_acknowledged_loss(&self, stored: &Delivery) -> bool {
+        let name = fingerprint(&self.topic);
+        let mut records = stored.last_records.range((name, 0)..=(name, i32::MAX));
+        let table = TableSet::Table((*self.table).clone());
+        records.any(|(_, record)| *record == UNKNOWN) && stored.stale.mark_of(&table).is_none()
     }
 }
 

@@ -240,9 +240,7 @@ impl TopicWatch {
         version: Version,
     ) -> Consequences {
         let (has_lost, next) = self.last_records.checked(lost);
-        // The repair of a stale table reads the last records again.
-        let table = TableSet::Table((*lost.table).clone());
-        let is_incomplete = lost.is_incomplete && stored.delivery.stale.mark_of(&table).is_none();
+        let is_incomplete = lost.is_incomplete && lost.follows_acknowledged_loss(&stored.delivery);
         let mut changes = Vec::new();
         if has_lost {
             changes.extend(mark(&lost.table, StaleReason::TopicChanged, stored, config));

@@ -35,18 +35,8 @@ pub struct CopyCheck {
     delivered: u64,
     /// The tables whose difference the operator has accepted, with the reads that have started since.
     acknowledged: BTreeMap<&'static str, BTreeSet<TableSet>>,
-    losses: BTreeMap<&'static str, Loss>,
-    /// The tables with an earlier loss, after which the sink may know none of their records.
-    forgotten: BTreeSet<&'static str>,
-}
-
-/// A loss of records that has not made its table stale yet.
-#[derive(Clone)]
-struct Loss {
-    /// The topic just afterwards.
-    topic: TopicState,
-    /// The epochs that have been told about the topic since.
-    told: BTreeSet<Index>,
+    /// The tables whose topic has lost records, until that makes them stale.
+    losses: BTreeSet<&'static str>,
 }
 
 impl CopyCheck {
@@ -62,13 +52,12 @@ impl CopyCheck {
                     (
                         DeliveryChange::Stale {
                             tables,
-                            reason: StaleReason::TopicChanged,
+                            reason: StaleReason::TopicChanged | StaleReason::Unchecked,
                             ..
                         },
                         _,
                     ) if tables.contains(&table) => {
                         self.losses.remove(name);
-                        self.forgotten.insert(name);
                     }
                     (DeliveryChange::Reduce { tables, .. }, _)
                         if update.change.is_none() && tables.contains(&table) =>
@@ -97,31 +86,7 @@ impl CopyCheck {
 
     pub fn lost(&mut self, topic: &TopicState) {
         let name = NAMES.into_iter().find(|name| *name == topic.table.1);
-        let loss = Loss {
-            topic: topic.clone(),
-            told: BTreeSet::new(),
-        };
-        self.losses
-            .insert(name.expect("a table of the model"), loss);
-    }
-
-    /// Takes note of what an epoch is told. Returns true if records that it knows nothing of hide a further
-    /// loss from it, which is a documented limit.
-    pub fn reported(&mut self, topic: &TopicState, epoch: Index) -> bool {
-        let Some((name, loss)) = self
-            .losses
-            .iter_mut()
-            .find(|(name, _)| **name == topic.table.1)
-        else {
-            return false;
-        };
-        let is_refilled = loss.told.insert(epoch)
-            && self.forgotten.contains(name)
-            && topic.offsets[&0].start > loss.topic.offsets[&0].end;
-        if is_refilled {
-            self.acknowledged.insert(name, BTreeSet::new());
-        }
-        is_refilled
+        self.losses.insert(name.expect("a table of the model"));
     }
 
     /// Describes how a table differs that has stayed live after a loss.
@@ -133,7 +98,7 @@ impl CopyCheck {
         copy: &Destination,
     ) -> Option<String> {
         let mut strict = CopyCheck {
-            losses: BTreeMap::new(),
+            losses: BTreeSet::new(),
             ..self.clone()
         };
         let violation = strict.check(stored, config, source, copy).err()?;
@@ -212,7 +177,7 @@ impl CopyCheck {
             })
         };
         let live = Vec::from_iter(NAMES.into_iter().filter(|name| {
-            let is_excused = self.acknowledged.contains_key(name) || self.losses.contains_key(name);
+            let is_excused = self.acknowledged.contains_key(name) || self.losses.contains(name);
             selection.wants("d", name) && is_live(name) && !is_excused
         }));
         for name in NAMES.into_iter().filter(|name| selection.wants("d", name)) {

@@ -21,6 +21,7 @@ pub struct MarkCheck {
     /// The settings before the current entry.
     settings: SinkSettings,
     has_cancelled: bool,
+    acknowledged: BTreeSet<TableSet>,
     /// The groups that were stale before the current entry. A comparison can pass their marks on.
     groups: Vec<TableSet>,
     /// The marks that must still be stored, with the reads that have started since.
@@ -59,7 +60,14 @@ impl MarkCheck {
                     let is_position_lost = *reason == StaleReason::TopicChanged
                         && *tables == TableSet::All
                         && !copy.truncated.is_empty();
-                    if !self.is_due_to_operator(*reason, update, settings)
+                    // After an acknowledged loss, the sink knows no record that it could read back.
+                    let is_unknown = *reason == StaleReason::Unchecked
+                        && tables
+                            .table()
+                            .is_some_and(|name| copy.truncated.contains(name))
+                        && self.acknowledged.iter().any(|one| one.contains(tables));
+                    if !is_unknown
+                        && !self.is_due_to_operator(*reason, update, settings)
                         && !is_inherited
                         && !is_position_lost
                         && !names.all(has_cause)
@@ -71,7 +79,11 @@ impl MarkCheck {
                     }
                     self.unrepaired.insert(tables.clone(), BTreeSet::new());
                 }
-                DeliveryChange::Reduce { tables, .. } => drop(self.unrepaired.remove(tables)),
+                DeliveryChange::Reduce { tables, .. } => {
+                    self.unrepaired.remove(tables);
+                    self.acknowledged
+                        .extend(update.change.is_none().then(|| tables.clone()));
+                }
                 DeliveryChange::StartRead { tables, generation } => {
                     if generation.is_some_and(|generation| !copy.starts.contains(&generation)) {
                         return wrong(format!(

@@ -93,7 +93,6 @@ pub(crate) const WORKLOAD: Registration = Registration {
         ("copy_swept", Rate::Expected),
         ("destination_lost_its_tail", Rate::Expected),
         ("equal_row_not_sent", Rate::Expected),
-        ("excused_refilled_topic", Rate::Excuse(10_000)),
         ("leftover_deleted", Rate::Expected),
         ("refilled_topic_noticed", Rate::Rare),
         ("sink_advice_followed", Rate::Expected),

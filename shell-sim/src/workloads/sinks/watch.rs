@@ -71,9 +71,6 @@ impl Sinks {
     }
 
     pub(super) fn report_topic(&mut self, env: &mut Env<'_>, node: usize, state: TopicState) {
-        let epoch = self.runner(node).epoch;
-        let is_refilled = self.check.reported(&state, epoch);
-        env.probes.hit_if(is_refilled, "excused_refilled_topic");
         self.step(env, node, Input::Topic(state));
         while let Some(lost) = self.runner(node).watch.answers.pop_front() {
             self.step(env, node, Input::RecordsChecked(lost));
