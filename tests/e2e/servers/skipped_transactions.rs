@@ -185,13 +185,25 @@ fn slow_new_source_with_unstored_gtids_from_a_dump_stops_the_readers() {
     changes(&before["scn"].to_string()).expect(1, "could not get");
     let after = set.status().expect("a status");
     changes(&after["scn"].to_string()).expect(0, "");
-    let read = |status: &serde_json::Value| {
+    let read = |status: &serde_json::Value, position: &str| {
         let (port, file) = (set.cluster.nodes[0].port(), &status["binlog"]["file"]);
         let file = file.as_str().expect("a name");
-        let line = format!("-R -h127.0.0.1 -P{port} -u{REPL} -p{REPL} --to-last-log {file}");
+        let line =
+            format!("-R -h127.0.0.1 -P{port} -u{REPL} -p{REPL} --to-last-log -j{position} {file}");
         mysqlbinlog(promoted.version(), &Vec::from_iter(line.split(' ')))
     };
-    let (crossing, later) = (read(&before), read(&after));
-    assert!(crossing.contains("could not get"), "{crossing}");
+    for position in ["4", &before["binlog"]["position"].to_string()] {
+        let crossing = read(&before, position);
+        assert!(crossing.contains("could not get"), "{position}: {crossing}");
+    }
+    let later = read(&after, "4");
     assert!(later.contains("INSERT INTO `shop`.`writes`"), "{later}");
+
+    // On the same server, and with no transaction after it, the gap leaves the SCN as it was.
+    promoted.run(&[&format!(
+        "SET GLOBAL gtid_purged = '+{}'",
+        LOADED.replace('a', "b")
+    )]);
+    set.cluster.wait_executed(&promoted.executed());
+    changes(&after["scn"].to_string()).expect(1, "could not get");
 }

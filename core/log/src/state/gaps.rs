@@ -1,7 +1,6 @@
 //! Records where the stored binlog and the source's data may have parted, without any transaction to name.
 
 use kingbus_api::refusal::{ErrorCode, Refusal};
-use kingbus_base::types::Index;
 use kingbus_binlog::scn::Scn;
 use serde::{Deserialize, Serialize};
 
@@ -13,7 +12,8 @@ use super::safeguards::Safeguards;
 /// Where the store has skipped GTIDs of the source. It is stored as it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Gap {
-    pub entry: Index,
+    /// The last binlog file before it.
+    pub file_ordinal: u64,
     /// The last transaction before it.
     pub after: Scn,
 }
@@ -63,12 +63,16 @@ impl Safeguards {
 impl Applied {
     /// Call it when GTIDs have been skipped.
     pub(super) fn note_gap(&mut self) {
-        let (entry, after) = (self.index, self.scn());
+        let after = self.scn();
         if self.rules().marks_gaps_in_sinks {
-            self.catalog.cdc.note_gap(after, entry);
+            self.catalog.cdc.note_gap(after, self.index);
         }
         if self.stores_promotion_facts() {
-            self.catalog.safeguards.gaps.push(Gap { entry, after });
+            let file_ordinal = self.file.as_ref().map_or(0, |file| file.ordinal);
+            self.catalog.safeguards.gaps.push(Gap {
+                file_ordinal,
+                after,
+            });
         }
     }
 
@@ -90,7 +94,7 @@ impl Applied {
 #[test]
 fn position_in_a_later_source_is_after_the_gap() {
     let gap = Gap {
-        entry: Index(9),
+        file_ordinal: 2,
         after: Scn::new(1, 5),
     };
     let safeguards = Safeguards {

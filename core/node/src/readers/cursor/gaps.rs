@@ -116,15 +116,16 @@ impl Cursor {
         view: &View<'_>,
         effects: &mut Vec<CursorEffect>,
     ) -> bool {
-        let Some(reached) = &mut self.reached else {
+        if !chunk.begins_file || !self.is_by_position() {
             return false;
-        };
-        let passed = std::mem::replace(reached, self.next)..self.next;
+        }
+        let announced = self.announced.as_ref().map(|file| file.ordinal);
+        let current = announced.or(self.begins_in.as_ref().map(|(ordinal, _)| *ordinal));
+        let passed = current.unwrap_or(chunk.file_ordinal)..chunk.file_ordinal;
         let mut gaps = view.applied.catalog.safeguards.gaps.iter();
         let missing = || view.applied.skipped.minus(&self.request.executed);
-        if !chunk.begins_file
-            || self.request.on_abandoned != OnAbandoned::Refuse
-            || !gaps.any(|gap| passed.contains(&gap.entry))
+        if self.request.on_abandoned != OnAbandoned::Refuse
+            || !gaps.any(|gap| passed.contains(&gap.file_ordinal))
             || missing().is_empty()
         {
             return false;
@@ -148,8 +149,7 @@ impl Cursor {
         effects: &mut Vec<CursorEffect>,
     ) -> bool {
         let position = chunk.start_position;
-        let is_by_position = self.sent.is_none();
-        if !is_by_position || chunk.begins_file || position <= self.position {
+        if !self.is_by_position() || chunk.begins_file || position <= self.position {
             return true;
         }
         let (file, gaps) = match (&self.begins_in, &self.announced) {

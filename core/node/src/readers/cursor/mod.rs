@@ -184,8 +184,6 @@ pub(crate) struct Cursor {
     pub(crate) abandonments: Option<usize>,
     /// What a dump from a binlog position must not reach.
     barred: Option<Box<Abandoned>>,
-    /// The last chunk that such a dump has reached, or the entry at which it began.
-    reached: Option<Index>,
 }
 
 /// Whether the cursor made progress.
@@ -239,7 +237,6 @@ impl Cursor {
                 OnAbandoned::Decode(known) => Some(known),
             },
             barred: view.applied.abandoned().barring(&request).map(Box::new),
-            reached: None,
             request,
         };
         if let Some(coordinate) = cursor.request.place.take() {
@@ -293,6 +290,10 @@ impl Cursor {
     pub(crate) fn needs(&self) -> Index {
         let in_flight = self.in_flight.first(self.caught_up);
         in_flight.map_or(self.reads(), |entry| entry.min(self.reads()))
+    }
+
+    pub(crate) fn is_by_position(&self) -> bool {
+        self.sent.is_none()
     }
 
     pub(crate) fn is_ahead(&self) -> bool {
@@ -391,9 +392,6 @@ impl Cursor {
         }
         if !matches!(self.start, Start::Found) {
             return self.find_start(view, effects);
-        }
-        if self.request.place.is_some() {
-            self.reached.get_or_insert(self.next);
         }
         if self.next > view.visible() {
             return self.end_step(view, effects);

@@ -112,12 +112,12 @@ async fn begin(
         Ok(None) => change_range::parse("after", resumption.after.unwrap_or("latest").trim())?,
         Err(refusal) => return Err((StatusCode::BAD_REQUEST, refusal).into()),
     };
-    let (executed, scn) = loop {
+    let found = loop {
         match change_range::start(&port.dumps, &node, &after).await {
             Err((StatusCode::CONFLICT, _)) if began.elapsed() < CATCH_UP_TIMEOUT => {
                 sleep(CATCH_UP_TIMEOUT / 20).await
             }
-            found => break found?,
+            found => break found,
         }
     };
     if let Position::Scn(scn) = after {
@@ -128,6 +128,7 @@ async fn begin(
             .check_no_gap_after(scn);
         checked.map_err(|refusal| (StatusCode::GONE, refusal))?;
     }
+    let (executed, scn) = found?;
     if !catalog.safeguards.abandonments.is_empty()
         && matches!(
             after,
