@@ -4,8 +4,6 @@ use std::collections::BTreeMap;
 
 use kingbus_api::alert::Kind;
 
-use super::table;
-
 const HEAD: &str = "\
 # Alerts
 
@@ -27,17 +25,7 @@ pub(crate) fn page() -> String {
         .collect();
     let mut kinds = Kind::ALL;
     kinds.sort_by_key(|kind| kind.name());
-    let rows = kinds.map(|kind| {
-        [
-            format!("[`{0}`](#{0})", kind.name()),
-            format!("{:?}", kind.severity()),
-            kind.summary().trim_end_matches('.').to_owned(),
-        ]
-    });
-    let mut page = format!(
-        "{HEAD}{}",
-        table(["alert", "severity", "raised when"], rows)
-    );
+    let mut page = HEAD.to_owned();
     for kind in kinds {
         page += &format!(
             "\n## {}\n\n**{:?}.** {}\n\n{}\n\n{}\n",

@@ -115,10 +115,12 @@ pub(crate) fn pages() -> (String, Vec<(&'static str, String)>) {
                 !examples.is_empty(),
                 "`{path}` needs a line in examples.txt"
             );
-            page += &format!("\n```\n{}\n```\n", examples.join("\n"));
+            if examples != [&*path] {
+                page += &format!("\n```\n{}\n```\n", examples.join("\n"));
+            }
             let connects = arguments(command).any(|argument| argument.get_long() == Some("admin"));
             let own = arguments(command).filter(|argument| !(connects && is_shared(argument)));
-            let link = format!("[`{path}`]({name}.md#{})", path.replace(' ', "-"));
+            let link = format!("{name}.md#{}", path.replace(' ', "-"));
             page += &described.options(own, &link);
             if !connects {
                 offline.push(format!("`{path}`"));
@@ -141,7 +143,7 @@ pub(crate) fn pages() -> (String, Vec<(&'static str, String)>) {
     (overview, pages)
 }
 
-/// The rows of options, each with a link to the first command that has it.
+/// The rows of options, each with the address of the first command that has it.
 #[derive(Default)]
 struct Described(BTreeMap<[String; 3], String>);
 
@@ -149,7 +151,7 @@ impl Described {
     /// Describes a command's new options, and refers to other commands for the rest.
     fn options<'a>(&mut self, arguments: impl Iterator<Item = &'a Arg>, link: &str) -> String {
         let mut rows = Vec::new();
-        let mut shared = BTreeMap::<String, Vec<String>>::new();
+        let mut shared = Vec::new();
         for argument in arguments {
             let first = self
                 .0
@@ -157,21 +159,21 @@ impl Described {
                 .or_insert_with(|| link.to_owned());
             match argument.get_long() {
                 Some(long) if first != link && !argument.is_required_set() => {
-                    shared
-                        .entry(first.clone())
-                        .or_default()
-                        .push(format!("`--{long}`"));
+                    shared.push(format!("[`--{long}`]({first})"));
                 }
                 Some(_) | None => rows.push(row(argument)),
             }
         }
         let mut text = if rows.is_empty() {
             String::new()
+        } else if rows.iter().all(|[_, default, _]| default.is_empty()) {
+            let rows = rows.into_iter().map(|[name, _, help]| [name, help]);
+            table(["option", "meaning"], rows)
         } else {
             table(COLUMNS, rows)
         };
-        for (first, names) in shared {
-            text += &format!("\nAs for {first}: {}.\n", names.join(", "));
+        if !shared.is_empty() {
+            text += &format!("\nShared options: {}.\n", shared.join(", "));
         }
         text
     }

@@ -39,10 +39,18 @@ const ANSWERS: &str = r#"
 | 503 | The request failed, or the node is unavailable |
 "#;
 
+const BODIES: &str = "
+## Request bodies
+
+Required fields are bold. Most fields match the option of the same name of the corresponding
+[command](commands.md), and [openapi.json](../openapi.json) has the type and the meaning of each.
+";
+
 const STATUS: &str = "\
 # Status
 
 `GET /status` and `kingbus status --json` return these fields. `[]` stands for each element of a list.
+[openapi.json](../openapi.json) describes the fields that are only named here.
 ";
 
 /// Renders the HTTP page.
@@ -66,28 +74,21 @@ pub(crate) fn page() -> String {
     format!("{HEAD}{requests}{ANSWERS}{}", bodies(&all))
 }
 
-/// Renders one table for each type of request body, under the first endpoint that takes it.
+/// Lists the fields of each request body.
 fn bodies(all: &[Route]) -> String {
-    let mut tables = Vec::new();
-    let mut page = String::new();
+    let mut rows: Vec<[String; 2]> = Vec::new();
     for route in all {
-        let fields = route.description.body.map(Type::new);
-        let rows = fields.iter().flat_map(Type::fields).map(|field| {
-            [
-                format!("`{}`", field.name),
-                field.kind.label().to_owned(),
-                if field.is_required { "yes" } else { "" }.to_owned(),
-                field.meaning(),
-            ]
+        let body = route.description.body.map(Type::new);
+        let names = body.iter().flat_map(Type::fields).map(|field| {
+            let mark = if field.is_required { "**" } else { "" };
+            format!("{mark}`{}`{mark}", field.name)
         });
-        let rows: Vec<[String; 4]> = rows.collect();
-        if !rows.is_empty() && !tables.contains(&rows) {
-            page += &format!("\n## Body of `{}`\n", route.request);
-            page += &table(["field", "value", "needed", "meaning"], rows.clone());
-            tables.push(rows);
+        let names = Vec::from_iter(names).join(", ");
+        if !names.is_empty() {
+            rows.push([format!("`{}`", route.request), names]);
         }
     }
-    page
+    BODIES.to_owned() + &table(["request", "fields"], rows)
 }
 
 /// Renders the status page.
@@ -96,7 +97,7 @@ pub(crate) fn status_page() -> String {
     STATUS.to_owned() + &table(["field", "value", "meaning"], rows)
 }
 
-/// Returns the table rows for a type's fields, recursively. A struct that is in `listed` is referred to by
+/// Returns the table rows for two levels of a type's fields. A struct that is in `listed` is referred to by
 /// its path there.
 fn status(path: &str, kind: &Type, listed: &mut Vec<(Type, String)>) -> Vec<[String; 3]> {
     let mut rows = Vec::new();
@@ -117,8 +118,17 @@ fn status(path: &str, kind: &Type, listed: &mut Vec<(Type, String)>) -> Vec<[Str
             )));
             continue;
         }
-        rows.push(row(field.meaning()));
-        rows.extend(status(&format!("{name}."), &each, listed));
+        let inner = Vec::from_iter(each.fields().iter().map(|one| format!("`{}`", one.name)));
+        if path.is_empty() || inner.is_empty() {
+            rows.push(row(field.meaning()));
+            rows.extend(status(&format!("{name}."), &each, listed));
+        } else {
+            rows.push(row(format!(
+                "{}. Fields: {}",
+                field.meaning(),
+                inner.join(", ")
+            )));
+        }
         listed.push((each, name));
     }
     rows

@@ -82,7 +82,7 @@ impl Type {
             _ if self.is("string") || self.schema["oneOf"][0]["type"] == "string" => "text",
             _ if self.schema["anyOf"].is_array() => self.part(|any| &any["anyOf"][0]).label(),
             _ if self.is("integer") => "number",
-            _ if self.is("boolean") => "true or false",
+            _ if self.is("boolean") => "boolean",
             _ if self.is("array") => "list",
             _ if self.is("object") => "",
             _ => panic!("the reference has no name for {}", self.schema),
