@@ -40,13 +40,14 @@ pub enum TableError {
     #[error(
         "DDL that bypassed the binlog has moved columns of {database}.{table}, so this change could show a \
          hidden value under another name. A sink gets past such changes with --on-stale skipped=resnapshot. \
-         To prevent them, set binlog_row_metadata = FULL"
+         To prevent them, set binlog_row_metadata = FULL, which MySQL has since 8.0"
     )]
     ColumnsMoved { database: String, table: String },
     #[error(
         "the binlog has no column names for {database}.{table}, and the source can no longer confirm their \
          order at that time, so this change could show a hidden value under another name. A sink gets past \
-         such changes with --on-stale skipped=resnapshot. To prevent them, set binlog_row_metadata = FULL"
+         such changes with --on-stale skipped=resnapshot. To prevent them, set binlog_row_metadata = FULL, \
+         which MySQL has since 8.0"
     )]
     OrderLost { database: String, table: String },
     #[error(

@@ -121,6 +121,11 @@ fn move_that_later_ddl_hides_reveals_nothing() {
             "ALTER TABLE shop.@ MODIFY ssn VARCHAR(50) AFTER name",
         ),
         ("narrowed", unlogged, "ALTER TABLE shop.@ DROP ssn"),
+        (
+            "shortened",
+            unlogged,
+            "SET sql_log_bin = 0; ALTER TABLE shop.@ DROP ssn, DROP age; SET sql_log_bin = 1",
+        ),
         ("dropped", unlogged, "DROP TABLE shop.@"),
         (
             "retyped",
@@ -152,7 +157,7 @@ fn move_that_later_ddl_hides_reveals_nothing() {
     });
     assert!(!lines.contains("hidden-"), "{lines}");
     assert!(lines.contains("name-harmless"), "{lines}");
-    assert_eq!(lines.matches("can no longer confirm").count(), 5, "{lines}");
+    assert_eq!(lines.matches("can no longer confirm").count(), 6, "{lines}");
 }
 
 #[test]

@@ -329,22 +329,27 @@ impl History {
     }
 
     /// Records the tables in which a read that began after transaction `began` shows columns at other
-    /// positions, unless DDL that was not understood explains that.
+    /// positions, or no longer shows one, unless DDL that was not understood explains that.
     pub(crate) fn infer_moves(&mut self, shown: &History, began: u64) {
         for (name, present) in shown.definitions() {
             let Some(((_, earlier), present)) = self.last_definition(name, u64::MAX).zip(present)
             else {
                 continue;
             };
-            if earlier == present || self.changed_at(name) > began || !has_moved(earlier, present) {
+            if earlier == present || self.changed_at(name) > began {
                 continue;
             }
+            let order = order_after(earlier, present);
             let known_from = match (self.tracked(name), self.change(name)) {
                 (State::Known(_), _) => began + 1,
                 (State::Unknown, Some(change)) if !change.is_mismatch => continue,
                 _ => self.unchanged_from(name),
             };
-            self.renames.note_move(known_from, name);
+            match order {
+                ColumnOrder::Moved => self.renames.note_move(known_from, name),
+                ColumnOrder::Lost => self.renames.note_placement(known_from, name),
+                ColumnOrder::Confirmed | ColumnOrder::Unchecked => {}
+            }
         }
     }
 }
@@ -354,8 +359,16 @@ fn column_names(definition: &Definition) -> Vec<String> {
     columns.map(|column| fold_case(&column.name)).collect()
 }
 
-fn has_moved(earlier: &Definition, present: &Definition) -> bool {
-    let positions = BTreeMap::from_iter(column_names(present).into_iter().zip(0..));
-    let mut earlier = column_names(earlier).into_iter().zip(0..);
-    earlier.any(|(name, was)| positions.get(&name).is_some_and(|is: &usize| *is != was))
+/// Judges the rows from before unlogged DDL. A column that is gone may have been moved first.
+fn order_after(earlier: &Definition, present: &Definition) -> ColumnOrder {
+    let positions = BTreeMap::from_iter(column_names(present).into_iter().zip(0_usize..));
+    let mut order = ColumnOrder::Confirmed;
+    for (was, name) in column_names(earlier).iter().enumerate() {
+        match positions.get(name) {
+            Some(is) if *is != was => return ColumnOrder::Moved,
+            Some(_) => {}
+            None => order = ColumnOrder::Lost,
+        }
+    }
+    order
 }

@@ -80,6 +80,23 @@ fn each_unlogged_move_leaves_earlier_rows_in_doubt_for_all_nodes() {
 }
 
 #[test]
+fn unlogged_ddl_that_removes_a_name_may_have_hidden_a_move() {
+    for (columns, expected) in [
+        ("id INT, name TEXT", ColumnOrder::Lost),
+        ("id INT, name TEXT, tax TEXT", ColumnOrder::Lost),
+        (
+            "id INT, name TEXT, ssn TEXT, age INT",
+            ColumnOrder::Confirmed,
+        ),
+    ] {
+        let mut node = Node::new();
+        node.source = vec![("t", columns)];
+        assert_eq!(node.judge(1, 11), expected, "{columns}");
+        assert_eq!(node.judge(2, 12), ColumnOrder::Confirmed, "{columns}");
+    }
+}
+
+#[test]
 fn ddl_before_the_check_leaves_the_order_in_doubt_if_it_could_hide_a_move() {
     let swap = "RENAME TABLE t TO x, T TO t, x TO T";
     for (script, source, expected) in [
