@@ -23,7 +23,7 @@ fn changes(stage: &Topology, node: usize, more: &[&str]) -> Vec<Value> {
     let arguments = [&["changes", "--until", "latest"], more].concat();
     let (text, done) = stage.cluster.nodes[node].command(&arguments, None);
     assert!(done, "{arguments:?}: {text}");
-    let lines = text.lines();
+    let lines = (text.lines()).filter(|line| !line.starts_with("warning: incomplete:"));
     lines
         .map(|line| serde_json::from_str(line).unwrap_or_else(|_| panic!("no JSON: {line}")))
         .collect()

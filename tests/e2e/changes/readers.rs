@@ -33,7 +33,13 @@ fn token_of_a_reader_shows_its_tables_and_nothing_else() {
     let nothing = changes(
         &stage,
         0,
-        &["--after", "earliest", "--tables", "Shop.orders"],
+        &[
+            "--after",
+            "earliest",
+            "--tables",
+            "Shop.orders",
+            "--skip-errors",
+        ],
     );
     assert!(
         nothing.last().expect("a heartbeat")["text"]
@@ -42,6 +48,9 @@ fn token_of_a_reader_shows_its_tables_and_nothing_else() {
     );
 
     let node = &mut stage.cluster.nodes[0];
+    let replay = ["changes", "--after", "earliest", "--until", "latest"];
+    let (text, is_done) = node.command(&replay, None);
+    assert!(!is_done && text.contains("without row events"), "{text}");
     let admin = "[admin]\ntoken = 'all'\nreaders = [{ name = 'cache', token = 'own', tables = 'shop.o*', \
                  exclude_columns = '*.*.secret' }]";
     let text = fs::read_to_string(node.config()).expect("a configuration");

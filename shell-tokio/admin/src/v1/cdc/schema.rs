@@ -13,13 +13,12 @@ use kingbus_api::refusal::Refusal;
 use kingbus_api::schema::KnownTable;
 use kingbus_binlog::scn::Scn;
 use kingbus_schema::{History, Selection, SourceTraits};
-use kingbus_store::node::handle::NodeHandle;
 use tracing::info;
 
 use super::audit::readers_with_exclusions;
 use crate::server::streaming::JsonArray;
 use crate::v1::cluster::operations::Started;
-use crate::{Port, error};
+use crate::{Port, error, node_refusal};
 
 impl Port {
     /// Lists the selected tables of the current schema history.
@@ -113,16 +112,17 @@ pub(crate) async fn delete(
     let Query(asked) =
         asked.map_err(|rejection| error(StatusCode::BAD_REQUEST, &rejection.body_text()))?;
     info!("request to remove the schema history");
-    let remove = async |node: Arc<NodeHandle>| {
-        let readers = readers_with_exclusions(&port, &node.applied_catalog().await?);
-        if !readers.is_empty() && !asked.reveal {
-            return Err(Refusal::rejected(format!(
-                "the schema history keeps renamed and copied data hidden from {}. Remove those first, or \
-                 accept that they may get such data with `kingbus schema remove --reveal`",
-                readers.join(", ")
-            )));
-        }
-        node.set_schemas(None).await
-    };
-    port.done(remove).await
+    let node = port.node().await.map_err(node_refusal)?;
+    let catalog = node.applied_catalog().await.map_err(node_refusal)?;
+    let readers = readers_with_exclusions(&port, &catalog);
+    if !readers.is_empty() && !asked.reveal {
+        let text = format!(
+            "the schema history keeps renamed and copied data hidden from {}. Remove those first, or accept \
+             that they may get such data with `kingbus schema remove --reveal`, or reveal=true",
+            readers.join(", ")
+        );
+        return Err(error(StatusCode::CONFLICT, &text));
+    }
+    port.done(|requests| async move { requests.set_schemas(None).await })
+        .await
 }

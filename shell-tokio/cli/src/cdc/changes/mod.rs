@@ -127,8 +127,8 @@ impl ChangesArgs {
         };
         match consumer.run(&nodes, retry) {
             Ok(()) if consumer.printer.has_omissions() && !self.skip_errors => bail!(Incomplete(
-                "Rows were changed without row events, so the output is incomplete. --lines all \
-                 includes those statements, and --skip-errors accepts them."
+                "Rows were changed without row events, so a copy needs those tables again. The \
+                 warnings name the transactions. To accept that, add --skip-errors."
                     .to_owned()
             )),
             Ok(()) => Ok(()),
