@@ -54,6 +54,8 @@ See [commands.md](commands.md) for `--json`, the connection options and the exit
 
 const COLUMNS: [&str; 3] = ["option", "default", "meaning"];
 
+const REQUIRED: &str = "**required**";
+
 /// A command that has only the connection options.
 const CONNECTS_ONLY: &str = "health";
 
@@ -166,6 +168,11 @@ impl Described {
         }
         let mut text = if rows.is_empty() {
             String::new()
+        } else if rows.iter().all(|[_, default, _]| default == REQUIRED) {
+            let items = rows
+                .iter()
+                .map(|[name, _, help]| format!("\n{name}: {help}.\n"));
+            items.collect()
         } else if rows.iter().all(|[_, default, _]| default.is_empty()) {
             let rows = rows.into_iter().map(|[name, _, help]| [name, help]);
             table(["option", "meaning"], rows)
@@ -203,9 +210,7 @@ fn row(argument: &Arg) -> [String; 3] {
     let values = values.map(|value| format!("`{}`", value.to_string_lossy()));
     let variable = argument.get_env();
     let variable = variable.map(|name| format!("`{}`", name.to_string_lossy()));
-    let needed = argument
-        .is_required_set()
-        .then(|| "**required**".to_owned());
+    let needed = argument.is_required_set().then(|| REQUIRED.to_owned());
     let (help, said) = match help.split_once(" [default: ") {
         Some((help, said)) => (help.to_owned(), Some(said.trim_end_matches(']').to_owned())),
         None => (help, None),

@@ -86,7 +86,9 @@ fn parameters(route: &Route, path: &str) -> Vec<Value> {
         .map(|name| json!({ "name": name, "in": "path", "required": true, "schema": string }));
     let query = route.description.query.map(Type::new);
     let in_query = query.iter().flat_map(Type::fields).map(|field| {
-        json!({ "name": field.name, "in": "query", "description": field.kind.doc(), "schema": string })
+        let kind = ["boolean", "integer"].into_iter().find(|kind| field.kind.is(kind));
+        let schema = json!({ "type": kind.unwrap_or("string") });
+        json!({ "name": field.name, "in": "query", "description": field.kind.doc(), "schema": schema })
     });
     in_path.chain(in_query).collect()
 }

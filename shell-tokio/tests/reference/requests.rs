@@ -24,7 +24,7 @@ An endpoint that returns an `Operation` runs in the background. Poll `GET /v1/op
 const ANSWERS: &str = r#"
 | status | meaning |
 |---|---|
-| 200 | Success. A change returns `{"done": true}` once a quorum has committed it |
+| 200 | Success. A change returns its result, or `{"done": true}`, once a quorum has committed it |
 | 202 | The operation has started |
 | 400 | The request is invalid. Every error has a reason in `error` and a stable `code` |
 | 401 | The token is missing or wrong |
@@ -43,7 +43,8 @@ const BODIES: &str = "
 ## Request bodies
 
 Required fields are bold. Most fields match the option of the same name of the corresponding
-[command](commands.md), and [openapi.json](../openapi.json) has the type and the meaning of each.
+[command](commands.md), and [openapi.json](../openapi.json) has the type and the meaning of each. A sink's
+`settings` are the fields of `PATCH /v1/sinks/{name}`.
 ";
 
 const STATUS: &str = "\

@@ -78,7 +78,7 @@ impl Type {
         match self.schema["format"].as_str() {
             Some("path") => "path",
             Some("gtid-set") => "GTID set",
-            Some("size") => "number of bytes, or text such as `\"100GiB\"`",
+            Some("size") => "[size](values.md#sizes)",
             _ if self.is("string") || self.schema["oneOf"][0]["type"] == "string" => "text",
             _ if self.schema["anyOf"].is_array() => self.part(|any| &any["anyOf"][0]).label(),
             _ if self.is("integer") => "number",

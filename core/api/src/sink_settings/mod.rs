@@ -37,7 +37,7 @@ sink_settings! {
     markers: bool, Bool, Any, Public;
     /// Send a status record whenever a table becomes stale or live.
     status_records: bool, Bool, Any, Public;
-    /// Also send one at this interval, which says how current the copy is.
+    /// Also send a status record at this interval, which says how current the copy is.
     heartbeat: String, Text("DURATION"), Any, Public;
     /// When the destination rejects a record: stop or skip.
     on_reject: String, Text("ACTION"), Any, Public, default "stop";
