@@ -55,7 +55,7 @@ pub struct Status {
     /// Whether a new source has yet to be checked for skipped transactions. Absent if not.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub source_unchecked: bool,
-    /// In what that check has found that the source may differ from the stored binlog. Absent if in nothing.
+    /// The tables or transactions in which the source may differ from the former one. Absent if none do.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source_doubt: Option<String>,
     /// The UUID of each server that is known to differ from the source, by `HOST:PORT`. Absent if there are

@@ -85,7 +85,8 @@ impl Reconciler {
             all.extend(conflicts.take(CONFLICTS_MAX));
         }
         all.extend(readiness::mismatches(topology));
-        if (topology.others().next().is_some() || !topology.replicas.is_empty())
+        let has_others = topology.others().next().is_some() || !topology.replicas.is_empty();
+        if (has_others || view.safeguards().doubt(&source).is_some())
             && let Some(text) = topology.inherited_difference(&source)
         {
             all.push((Kind::SourceDiffers, source.to_string(), text));

@@ -39,6 +39,8 @@ pub struct Cluster {
     pub differing: BTreeMap<String, Uuid>,
     /// Whether it can record the comparison of a server that is no candidate.
     pub records_any_comparison: bool,
+    /// Whether the source may differ from the former one. It need not be a candidate.
+    pub is_source_doubted: bool,
 }
 
 impl Cluster {
@@ -94,7 +96,7 @@ impl Cluster {
 
     /// Whether the source was promoted although its rows were known to differ.
     pub fn doubts_source(&self) -> bool {
-        self.known_difference(&self.source).is_some()
+        self.is_source_doubted || self.known_difference(&self.source).is_some()
     }
 
     /// Describes how a comparison has found a server to differ. That is a blocker for a candidate, and a

@@ -281,6 +281,11 @@ pub enum Problem {
          save. To erase them, name each database with --erase-database."
     )]
     WritesWithoutGtids(String),
+    #[error(
+        "has the database {0}, and may have the only correct copy of rows in which the source differs. \
+         Follow the alert source-differs first, or name each database with --erase-database."
+    )]
+    MayHaveRightRows(String),
     #[error("also replicates from {0}, so it has unrelated data. Remove that channel first.")]
     OtherChannel(String),
     #[error(

@@ -1,6 +1,6 @@
 //! Reads transactions from a server's binlog, to see which are empty or missing, and when it applied them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use bytes::BytesMut;
 use kingbus_api::dump_errors::FATAL_ERROR_READING_BINLOG;
@@ -29,8 +29,6 @@ pub struct EmptyTransactionReader {
     bytes: usize,
     copies: Copies,
     is_mariadb: bool,
-    /// MariaDB's domains in which a transaction was found. A restored server's binlog has no earlier ones.
-    domains: BTreeSet<u32>,
 }
 
 /// What a server's binlog shows of some transactions.
@@ -40,6 +38,8 @@ pub struct Copies {
     pub empty: BTreeMap<u32, GtidSet>,
     /// When the server committed the first of them all.
     pub first_applied_us: Option<u64>,
+    /// The first of them that MariaDB's binlog has.
+    pub first_logged: Option<Gtid>,
 }
 
 /// Why an [`EmptyTransactionReader`] has finished with a connection.
@@ -56,7 +56,6 @@ impl EmptyTransactionReader {
         EmptyTransactionReader {
             executed,
             is_mariadb: !wanted.domain_ends().is_empty(),
-            domains: BTreeSet::new(),
             unread: wanted,
             inbound: Inbound::new(HEADER_BYTES_MAX),
             checksum: Checksum::None,
@@ -122,11 +121,19 @@ impl EmptyTransactionReader {
                     let error = ServerError::parse(error).ok_or("malformed packet")?;
                     // MariaDB's binlog has nothing from that server or that time.
                     if self.is_mariadb && error.code == FATAL_ERROR_READING_BINLOG {
+                        self.unread = GtidSet::new();
                         break;
                     }
                     return Err(error.to_string().into());
                 }
             }
+        }
+        if self.is_mariadb {
+            self.copies
+                .empty
+                .entry(NO_SERVER)
+                .or_default()
+                .union(&self.unread);
         }
         Ok(Some(EmptySearch::Found(std::mem::take(&mut self.copies))))
     }
@@ -148,12 +155,13 @@ impl EmptyTransactionReader {
         }
         self.unread.subtract(&earlier);
         let missing = earlier.minus(&GtidSet::of(gtid));
-        if domain.is_some_and(|domain| !self.domains.insert(domain)) && !missing.is_empty() {
-            self.copies
-                .empty
-                .entry(NO_SERVER)
-                .or_default()
-                .union(&missing);
+        self.copies
+            .empty
+            .entry(NO_SERVER)
+            .or_default()
+            .union(&missing);
+        if earlier.contains(&gtid) {
+            self.copies.first_logged.get_or_insert(gtid);
         }
         self.executed.add(gtid);
     }

@@ -75,6 +75,8 @@ pub struct SubstituteSearch {
     empty: BTreeMap<u32, GtidSet>,
     substitutes: GtidSet,
     has_omitted: bool,
+    /// The first copy in MariaDB's binlog, until it is looked up. A restored server has no earlier ones.
+    first_logged: Option<Gtid>,
 }
 
 impl SubstituteQuestion {
@@ -94,6 +96,7 @@ impl SubstituteSearch {
             },
             question,
             has_omitted: false,
+            first_logged: None,
             window: GtidSet::new(),
             since_us: None,
             empty: BTreeMap::new(),
@@ -107,6 +110,8 @@ impl SubstituteSearch {
             SubstituteStep::Find(SearchKey::Gtid(self.question.last))
         } else if !self.window.is_empty() {
             SubstituteStep::Read(self.window.clone())
+        } else if let Some(gtid) = self.first_logged {
+            SubstituteStep::Find(SearchKey::Gtid(gtid))
         } else if let Some((_, gtid)) = self.next_empty() {
             SubstituteStep::Find(SearchKey::Gtid(gtid))
         } else if let Some((_, end)) = self.earlier.as_ref().filter(|(_, end)| *end > first) {
@@ -139,6 +144,9 @@ impl SubstituteSearch {
                 }
                 None => self.open(GtidSet::of(self.question.last)),
             }
+        } else if self.first_logged.take().is_some() {
+            let missing = self.empty.entry(NO_SERVER).or_default();
+            missing.subtract(&stored.map(|first| first.before).unwrap_or_default());
         } else if let Some((server_id, gtid)) = self.next_empty() {
             self.compare(server_id, gtid, stored);
         } else if let Some(((earlier, _), start)) = self.earlier.take().zip(stored) {
@@ -151,6 +159,10 @@ impl SubstituteSearch {
 
     pub fn read(&mut self, copies: Copies) {
         self.window = GtidSet::new();
+        self.first_logged = copies.first_logged;
+        if self.question.is_mariadb() && self.first_logged.is_none() {
+            return;
+        }
         for (server_id, gtids) in copies.empty {
             self.empty.entry(server_id).or_default().union(&gtids);
         }
@@ -288,6 +300,7 @@ mod tests {
                     search.read(Copies {
                         empty: empty.collect(),
                         first_applied_us: Some(if is_late { SINCE_US } else { 0 }),
+                        first_logged: None,
                     });
                 }
                 SubstituteStep::Done(found) => return (found, count),

@@ -271,6 +271,7 @@ impl Fleet {
             logs_column_names: Some(true),
             candidates: self.candidates.keys().map(candidate).collect(),
             differing: Default::default(),
+            is_source_doubted: false,
             records_any_comparison: true,
         }
     }

@@ -473,11 +473,10 @@ fn slow_skipped_transaction_before_a_real_one_is_abandoned_and_a_filtered_one_ne
         set.servers[1].run(&["INSERT INTO shop.items VALUES (5, 'oats')"]);
         set.wait_source(1);
         set.wait_alert("promoted-too-early", &format!("in place of {skipped},"));
-        let accept = format!("source accept-loss {} --yes --json", set.address(1));
-        assert_eq!(
-            operator.run(&accept).expect(0, "").json()["abandoned"],
-            skipped
-        );
+        let accept = format!("source accept-loss {} --yes", set.address(1));
+        operator.run(&accept).expect(3, "has filtered out");
+        let status = set.status().expect("a status");
+        assert_eq!(status["abandonments"][0]["gtids"], skipped);
         set.wait_cleared(&["promoted-too-early"]);
         set.wait_alert("source-differs", "has filtered out");
         let changes = operator.run("changes --after earliest --until latest --tables shop.items");

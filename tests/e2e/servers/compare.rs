@@ -206,6 +206,11 @@ fn difference_of_a_promoted_candidate_stays_visible_until_it_is_repaired() {
         .expect(0, "");
     operator
         .run(&format!("replicas rebuild {old} --dry-run"))
+        .expect(1, "the only correct copy");
+    operator
+        .run(&format!(
+            "replicas rebuild {old} --dry-run --erase-database shop"
+        ))
         .expect(0, "the only correct rows");
 
     let compare = format!("replicas compare {old}");

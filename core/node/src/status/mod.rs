@@ -66,8 +66,8 @@ impl Reporter<'_> {
                 .collect(),
             source_unchecked: safeguards.unchecked_gtid.is_some(),
             source_doubt: (self.node.applied.catalog.source.as_ref())
-                .and_then(|source| safeguards.doubt(&source.server()))
-                .map(|doubt| doubt.entry().to_owned()),
+                .and_then(|source| safeguards.differing_tables.get(&source.server()))
+                .map(|tables| Vec::from_iter(tables.iter().map(String::as_str)).join(", ")),
             differing_servers: (safeguards.differing_uuids.iter())
                 .map(|(server, uuid)| (server.to_string(), *uuid))
                 .collect(),

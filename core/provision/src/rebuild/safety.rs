@@ -66,17 +66,20 @@ pub(super) fn check(
         }
     }
     let logs_gtids = !settings::is_before(seen, "ON_PERMISSIVE");
-    if !target.is_known() || !logs_gtids {
+    if !target.is_known() || !logs_gtids || target.cluster.doubts_source() {
         let unnamed: Vec<String> = databases
             .iter()
             .filter(|name| !erased.contains(name))
             .cloned()
             .collect();
         if let Some(name) = first_with_tables(world, server, &unnamed)? {
-            return Err(target.problem(if logs_gtids {
-                Problem::UncertainData(printable(&name))
+            let name = printable(&name);
+            return Err(target.problem(if !logs_gtids {
+                Problem::WritesWithoutGtids(name)
+            } else if target.is_known() {
+                Problem::MayHaveRightRows(name)
             } else {
-                Problem::WritesWithoutGtids(printable(&name))
+                Problem::UncertainData(name)
             }));
         }
     }

@@ -28,7 +28,7 @@ use crate::client::Client;
 use crate::client::node_args::NodeArgs;
 use crate::client::polling::Poll;
 use crate::client::remote_files::RemoteFile;
-use crate::status::{await_empty_check, fetch_status, wait_until_streaming};
+use crate::status::{await_empty_check, fetch_status, require_no_doubt, wait_until_streaming};
 use crate::terminal::confirm::ConfirmArgs;
 use crate::terminal::interrupt::say_on_interrupt;
 use crate::terminal::output::{Incomplete, done};
@@ -99,6 +99,7 @@ impl AcceptLossArgs {
         }
         wait_for_markers(&client)?;
         await_empty_check(&client)?;
+        require_no_doubt(&fetch_status(&client)?.status)?;
         let text = format!("Replicating from {server}. {NEXT_STEPS}");
         done(&text, json!({ "abandoned": lost, "file": file }))
     }

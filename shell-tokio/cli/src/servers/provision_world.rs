@@ -146,6 +146,7 @@ impl ProvisionWorld {
                 .map(|schema| schema.names == NameOrigin::Binlog),
             candidates: failover.candidates,
             differing: status.differing_servers.clone(),
+            is_source_doubted: status.source_doubt.is_some(),
             records_any_comparison: status.cluster_version >= DIFFERENCES_VERSION.0,
         })
     }

@@ -308,14 +308,14 @@ fn set(client: &Client, source: &SourceArgs, force: bool, stall: &StallArgs) -> 
     status::await_empty_check(client)?;
     match stored {
         Some(stored) if !stored.binlog.file.is_empty() && body.start.is_none() => {
-            require_same_data(&stored, &status::fetch_status(client)?.status)
+            require_same_data(&stored, &status::fetch_status(client)?.status, force)
         }
         Some(_) | None => Ok(()),
     }
 }
 
 /// Fails if the store has skipped GTIDs in between, or has come to doubt the source.
-fn require_same_data(before: &Status, after: &Status) -> Result<()> {
+fn require_same_data(before: &Status, after: &Status, force: bool) -> Result<()> {
     let gap = after.purged.minus(&before.executed);
     if !gap.is_empty() {
         bail!(Incomplete(format!(
@@ -327,11 +327,8 @@ fn require_same_data(before: &Status, after: &Status) -> Result<()> {
     let is_new = after.source_doubt != before.source_doubt
         || after.source.host != before.source.host
         || after.source.port != before.source.port;
-    if let Some(doubt) = after.source_doubt.as_ref().filter(|_| is_new) {
-        bail!(Incomplete(format!(
-            "kingbus replicates from the new source, but it may differ from the former one in {doubt}. The \
-             sinks' tables are stale. Compare a replica with `kingbus replicas compare`."
-        )));
+    if is_new && !force {
+        status::require_no_doubt(after)?;
     }
     Ok(())
 }

@@ -17,6 +17,7 @@ use kingbus_admin_api::source::{leaders_source, source_after};
 use kingbus_api::alert::Severity;
 use kingbus_api::standby;
 use kingbus_api::states::SourceState;
+use kingbus_api::status::Status;
 use kingbus_log::state::failover_state::Server;
 use serde_json::json;
 
@@ -239,6 +240,17 @@ pub(crate) fn await_empty_check(client: &Client) -> Result<()> {
         }
         poll.pause();
     }
+}
+
+/// Fails if a new source may differ from the former one.
+pub(crate) fn require_no_doubt(status: &Status) -> Result<()> {
+    if let Some(doubt) = &status.source_doubt {
+        bail!(Incomplete(format!(
+            "kingbus replicates from the new source, but that may differ from the former one in {doubt}. \
+             Follow the alert source-differs before you rebuild any server."
+        )));
+    }
+    Ok(())
 }
 
 /// Warns if kingbus has just joined the semi-sync of another replica. The alert takes longer.
