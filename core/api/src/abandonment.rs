@@ -86,7 +86,8 @@ impl Abandoned {
         (is_last || gtids.intersects(&self.gtids)).then(|| {
             format!(
                 "Cannot read '{file}' by position, because the source does not have its last transactions. \
-                 Reload this client, or use `kingbus dump`. The abandoned GTIDs are '{}'",
+                 Run FLUSH BINARY LOGS on the source and reload this client, or use `kingbus dump`. The \
+                 abandoned GTIDs are '{}'",
                 self.gtids
             )
         })
@@ -107,7 +108,8 @@ impl Status {
             if !applied.is_empty() && received.count() <= one.executed_count {
                 let text = format!(
                     "this position includes the abandoned transactions {applied}, which the source does not \
-                     have. Discard the consumer's copy, and start again with a snapshot"
+                     have. Discard the consumer's copy and its stored position, and start again with a \
+                     snapshot"
                 );
                 return Err(Refusal::new(ErrorCode::Diverged, text));
             }

@@ -1,5 +1,6 @@
 //! Tests a new source that has skipped stored transactions, or has some that kingbus cannot get.
 
+use std::collections::VecDeque;
 use std::thread::sleep;
 use std::time::Duration;
 
@@ -14,6 +15,8 @@ use super::accept_loss::{
     commit_by_hand, mysqlbinlog, replica_of_node, wait_refused, write_unreplicated,
 };
 use super::catch_up::{beside_a_tool, kill_source, promote};
+use crate::sinks::wait_delivered;
+use crate::sinks::webhook::listen;
 
 /// Commits a transaction, and returns its GTID.
 fn insert_one(source: &Server) -> String {
@@ -98,14 +101,23 @@ fn slow_gap_that_gtid_slave_pos_covers_is_found() {
 
 #[test]
 fn slow_transaction_that_mariadb_has_skipped_before_others_needs_a_comparison() {
-    for version in [Version::Maria10_11, Version::Maria11_8] {
+    for (version, domain) in [(Version::Maria10_11, 7), (Version::Maria11_8, 0)] {
         let (mut set, _operator, _proxy) = beside_a_tool("skipped-middle", version);
         let (source, promoted) = (&set.servers[0], &set.servers[1]);
-        source.run(&["CREATE TABLE shop.large (data LONGBLOB)"]);
+        let in_domain = format!("SET gtid_domain_id = {domain}");
+        source.run(&[
+            &in_domain,
+            "CREATE TABLE shop.large (data LONGBLOB)",
+            "SET gtid_domain_id = 0",
+        ]);
         source.run(&["INSERT INTO shop.large VALUES (REPEAT('x', 2000000))"]);
         wait_same_executed(source, promoted);
         promoted.run_translated(&["STOP REPLICA"]);
-        source.run(&["INSERT INTO shop.items VALUES (2, 'milk')"]);
+        source.run(&[
+            &in_domain,
+            "INSERT INTO shop.items VALUES (2, 'milk')",
+            "SET gtid_domain_id = 0",
+        ]);
         let position: String = source.row("SELECT @@gtid_binlog_pos").expect("a position");
         promoted.run(&[&format!("SET GLOBAL gtid_slave_pos = '{position}'")]);
         source.run(&["INSERT INTO shop.items VALUES (4, 'salt')"]);
@@ -160,6 +172,9 @@ fn slow_unwatched_server_that_has_purged_the_last_transaction_needs_a_comparison
         .run(&set_source)
         .expect(3, "its binlog does not show");
     operator.run(&set_source).expect(0, "");
+    set.wait_alert("source-differs", "may differ");
+    let rebuild = format!("replicas rebuild {} --dry-run", super::address(&replica));
+    operator.run(&rebuild).expect(1, "the only correct copy");
 }
 
 #[test]
@@ -199,6 +214,16 @@ fn slow_new_source_with_unstored_gtids_from_a_dump_stops_the_readers() {
     let later = read(&after, "4");
     assert!(later.contains("INSERT INTO `shop`.`writes`"), "{later}");
 
+    let (webhook, _) = listen(VecDeque::new());
+    let add = format!("sinks add s --url http://{webhook}/");
+    operator
+        .run(&format!("{add} --after earliest"))
+        .expect(1, "could not get");
+    changes("earliest").expect(1, "could not get");
+    changes("earliest --skip-errors").expect(0, "writes");
+    operator.run(&add).expect(0, "");
+    operator.run("sinks pause s").expect(0, "");
+
     // On the same server, and with no transaction after it, the gap leaves the SCN as it was.
     promoted.run(&[&format!(
         "SET GLOBAL gtid_purged = '+{}'",
@@ -206,4 +231,21 @@ fn slow_new_source_with_unstored_gtids_from_a_dump_stops_the_readers() {
     )]);
     set.cluster.wait_executed(&promoted.executed());
     changes(&after["scn"].to_string()).expect(1, "could not get");
+    promoted.run(&["INSERT INTO shop.writes VALUES (NULL, 1, 1)"]);
+    set.cluster.wait_executed(&promoted.executed());
+    let crossing = read(&after, &after["binlog"]["position"].to_string());
+    assert!(crossing.contains("could not get"), "{crossing}");
+    let last = set.status().expect("a status");
+    changes("latest --consumer c --save=true").expect(0, "");
+    assert_eq!(
+        set.status().expect("a status")["consumers"][0]["scn"],
+        last["scn"]
+    );
+    promoted.run(&["INSERT INTO shop.writes VALUES (NULL, 2, 2)"]);
+    set.cluster.wait_executed(&promoted.executed());
+    let later = read(&last, &last["binlog"]["position"].to_string());
+    assert!(later.contains("INSERT INTO"), "{later}");
+    operator.run("sinks resume s").expect(0, "");
+    wait_delivered(&set.cluster.nodes[0], "s");
+    operator.run("sinks show s").expect(0, "stale");
 }

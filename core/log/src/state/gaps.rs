@@ -12,8 +12,8 @@ use super::safeguards::Safeguards;
 /// Where the store has skipped GTIDs of the source. It is stored as it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Gap {
-    /// The last binlog file before it.
-    pub file_ordinal: u64,
+    /// The ordinal of the binlog file, and the position in it.
+    pub at: (u64, u64),
     /// The last transaction before it.
     pub after: Scn,
 }
@@ -48,12 +48,14 @@ impl Safeguards {
     /// Fails if GTIDs were skipped after a consumer's position. An SCN does not count them, so the GTIDs that
     /// it stands for may include them.
     pub fn check_no_gap_after(&self, position: Scn) -> Result<(), Refusal> {
-        let Some(gap) = self.gaps.last().filter(|gap| position <= gap.after) else {
+        let order = |scn: Scn| (scn.number(), scn.generation());
+        let is_later = |gap: &&Gap| order(position) <= order(gap.after);
+        let Some(gap) = self.gaps.last().filter(is_later) else {
             return Ok(());
         };
         let text = format!(
             "the source has transactions after SCN {} that kingbus could not get, because they are not in \
-             its binlog",
+             its binlog. Start at a later position, or with a snapshot",
             gap.after
         );
         Err(Refusal::new(ErrorCode::Purged, text))
@@ -68,11 +70,9 @@ impl Applied {
             self.catalog.cdc.note_gap(after, self.index);
         }
         if self.stores_promotion_facts() {
-            let file_ordinal = self.file.as_ref().map_or(0, |file| file.ordinal);
-            self.catalog.safeguards.gaps.push(Gap {
-                file_ordinal,
-                after,
-            });
+            let ordinal = self.file.as_ref().map_or(0, |file| file.ordinal);
+            let at = (ordinal, self.complete_position());
+            self.catalog.safeguards.gaps.push(Gap { at, after });
         }
     }
 
@@ -94,7 +94,7 @@ impl Applied {
 #[test]
 fn position_in_a_later_source_is_after_the_gap() {
     let gap = Gap {
-        file_ordinal: 2,
+        at: (2, 400),
         after: Scn::new(1, 5),
     };
     let safeguards = Safeguards {

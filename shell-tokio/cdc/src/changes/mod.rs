@@ -181,14 +181,19 @@ impl Streams {
         options: StreamOptions,
     ) -> Result<Output, Refusal> {
         let status = self.node.current_status().await?;
-        let mut executed = self
-            .executed_through(Scn::new(status.scn.generation(), first.saturating_sub(1)))
-            .await?;
-        if first >= status.first_scn.number() {
-            // GTIDs that the source has skipped since then are no reason to refuse.
+        let before = Scn::new(status.scn.generation(), first.saturating_sub(1));
+        self.open(reader, self.executed_past_gaps(before).await?, options)
+            .await
+    }
+
+    /// Like [`executed_through`](Self::executed_through), with the GTIDs that the store has skipped since.
+    pub(crate) async fn executed_past_gaps(&self, scn: Scn) -> Result<GtidSet, Refusal> {
+        let mut executed = self.executed_through(scn).await?;
+        let status = self.node.current_status().await?;
+        if scn.number() + 1 >= status.first_scn.number() {
             executed.union(&status.purged);
         }
-        self.open(reader, executed, options).await
+        Ok(executed)
     }
 
     /// Returns the GTIDs up to a transaction, if the node or the archive has all later ones.

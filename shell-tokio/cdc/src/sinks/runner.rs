@@ -295,7 +295,13 @@ async fn open(link: Link, claimed: Box<Assignment>) -> Result<Opened, Refusal> {
         kind: ReaderKind::Sink,
         ..Reader::default()
     };
-    let executed = streams.executed_through(claimed.position.scn).await?;
+    let scn = claimed.position.scn;
+    let catalog = streams.node.applied_catalog().await?;
+    let executed = match catalog.safeguards.check_no_gap_after(scn) {
+        Ok(()) => streams.executed_through(scn).await?,
+        // The gap has made its tables stale, since no sink can be added or reset before one.
+        Err(_) => streams.executed_past_gaps(scn).await?,
+    };
     let events = streams.open_events(reader, executed, options).await?;
     Ok((config, events, destination))
 }

@@ -109,30 +109,28 @@ impl Cursor {
         }
     }
 
-    /// Ends a dump by position if the store has skipped GTIDs just before this file, and says so.
+    /// Ends a dump by position before it passes GTIDs that the store has skipped, and says so.
     pub(super) fn refuse_at_skipped(
         &mut self,
         chunk: &ChunkRow,
         view: &View<'_>,
         effects: &mut Vec<CursorEffect>,
     ) -> bool {
-        if !chunk.begins_file || !self.is_by_position() {
+        let Some(started_at) = self.started_at else {
             return false;
-        }
-        let announced = self.announced.as_ref().map(|file| file.ordinal);
-        let current = announced.or(self.begins_in.as_ref().map(|(ordinal, _)| *ordinal));
-        let passed = current.unwrap_or(chunk.file_ordinal)..chunk.file_ordinal;
+        };
+        let passed = started_at..(chunk.file_ordinal, chunk.end_position);
         let mut gaps = view.applied.catalog.safeguards.gaps.iter();
         let missing = || view.applied.skipped.minus(&self.request.executed);
         if self.request.on_abandoned != OnAbandoned::Refuse
-            || !gaps.any(|gap| passed.contains(&gap.file_ordinal))
+            || !gaps.any(|gap| passed.contains(&gap.at))
             || missing().is_empty()
         {
             return false;
         }
         let text = format!(
-            "The source has transactions after this position that are not in its binlog. Reload this client. \
-             kingbus could not get the GTIDs '{}'",
+            "The source has transactions that are not in its binlog, and this client may be missing them. Run \
+             FLUSH BINARY LOGS on the source, and then reload this client. kingbus could not get '{}'",
             missing()
         );
         self.ended = true;

@@ -184,6 +184,8 @@ pub(crate) struct Cursor {
     pub(crate) abandonments: Option<usize>,
     /// What a dump from a binlog position must not reach.
     barred: Option<Box<Abandoned>>,
+    /// The file ordinal and the position at which such a dump has started.
+    started_at: Option<(u64, u64)>,
 }
 
 /// Whether the cursor made progress.
@@ -237,6 +239,7 @@ impl Cursor {
                 OnAbandoned::Decode(known) => Some(known),
             },
             barred: view.applied.abandoned().barring(&request).map(Box::new),
+            started_at: None,
             request,
         };
         if let Some(coordinate) = cursor.request.place.take() {

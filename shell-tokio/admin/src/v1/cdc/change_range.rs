@@ -149,11 +149,15 @@ pub(crate) async fn start(
     }
     // A GTID set may have gaps.
     let has_scn = !matches!(after, Position::Gtids(_));
-    let generation = status.scn.generation();
+    let (last, stored) = (status.scn, status.executed.clone());
     let with_scn = |executed: GtidSet| {
+        // An SCN does not count skipped GTIDs, which the set has.
+        let number = last
+            .number()
+            .saturating_sub(stored.minus(&executed).count());
         let scn = match after {
             Position::Scn(scn) => *scn,
-            _ => Scn::new(generation, executed.count()),
+            _ => Scn::new(last.generation(), number),
         };
         (executed, has_scn.then_some(scn))
     };
@@ -168,6 +172,24 @@ pub(crate) async fn start(
     archive.current(&status).await.map_err(unavailable)?;
     archive.extend_start(&mut status);
     served(dumps, requests, &status, after).await.map(with_scn)
+}
+
+/// Fails if the store has skipped GTIDs after a start. `start` does not notice that in these two forms.
+pub(crate) async fn require_no_gap(
+    requests: &NodeHandle,
+    after: &Position,
+) -> Result<(), Rejection> {
+    let position = match after {
+        Position::Scn(scn) => *scn,
+        Position::Earliest => {
+            let status = requests.current_status().await.map_err(rejection)?;
+            Scn::new(0, status.first_scn.number())
+        }
+        _ => return Ok(()),
+    };
+    let catalog = requests.applied_catalog().await.map_err(rejection)?;
+    let checked = catalog.safeguards.check_no_gap_after(position);
+    checked.map_err(|refusal| (StatusCode::GONE, refusal))
 }
 
 /// Like `start`, but only for the range of binlog that `status` reports.

@@ -120,15 +120,8 @@ async fn begin(
             found => break found,
         }
     };
-    if let Position::Scn(scn) = after {
-        let checked = node
-            .applied_catalog()
-            .await?
-            .safeguards
-            .check_no_gap_after(scn);
-        checked.map_err(|refusal| (StatusCode::GONE, refusal))?;
-    }
-    let (executed, scn) = found?;
+    let gap = change_range::require_no_gap(&node, &after).await.err();
+    let (executed, scn) = found.map_err(|error| gap.clone().unwrap_or(error))?;
     if !catalog.safeguards.abandonments.is_empty()
         && matches!(
             after,
@@ -160,6 +153,10 @@ async fn begin(
         return Err((StatusCode::GONE, Refusal::new(ErrorCode::Purged, text)).into());
     }
     let start = resumption.start(until, &mut wanted)?;
+    let accepts_gap = start.starts_snapshot || wanted.tolerant && after == Position::Earliest;
+    if let Some(gap) = gap.filter(|_| !accepts_gap) {
+        return Err(gap.into());
+    }
     if start.starts_snapshot {
         streams
             .check_snapshot(&Job::default(), wanted.clone())

@@ -330,9 +330,11 @@ fn random_key() -> String {
 /// Returns the position before the first transaction that a reader lacks when it starts after this one.
 async fn resolve(streams: &Streams, after: &str) -> Result<StreamPosition, Failure> {
     if let Some(position) = StreamPosition::parse(after)? {
+        change_range::require_no_gap(&streams.node, &Position::Scn(position.scn)).await?;
         return Ok(position);
     }
     let after = change_range::parse("after", after)?;
+    change_range::require_no_gap(&streams.node, &after).await?;
     let (executed, _) = change_range::start(&streams.dumps, &streams.node, &after).await?;
     let status = streams.node.current_status().await?;
     let later = status.executed.minus(&executed);
