@@ -101,20 +101,39 @@ fn run_script(stage: &Stage, script: &str) {
 
 #[test]
 fn no_migration_reveals_a_hidden_value() {
-    migrate_at_random(Version::V8_4, 1, false);
+    migrate_at_random(Version::V8_4, 1, false, false);
 }
 
 #[test]
 fn slow_no_migration_reveals_a_hidden_value_on_any_server() {
-    for version in [Version::V8_0, Version::V9_7, Version::Maria11_8] {
-        migrate_at_random(version, rand::random(), version == Version::V8_0);
+    for (version, has_names) in [
+        (Version::V8_0, false),
+        (Version::V9_7, true),
+        (Version::Maria11_8, false),
+    ] {
+        migrate_at_random(version, rand::random(), version == Version::V8_0, has_names);
     }
 }
 
-fn migrate_at_random(version: Version, seed: u64, has_kafka: bool) {
+/// Without column names in the binlog, a replay may be refused the rows of a table that was soon dropped.
+fn assert_readable(lines: &str, has_names: bool) {
+    let is_refusal =
+        |line: &&str| line.contains(r#""op":"error""#) || line.contains(r#""op":"unreadable""#);
+    for line in lines.lines().filter(is_refusal) {
+        assert!(
+            !has_names && line.contains("can no longer confirm"),
+            "{line}"
+        );
+    }
+}
+
+fn migrate_at_random(version: Version, seed: u64, has_kafka: bool, has_names: bool) {
     eprintln!("seed {seed}");
     let versions = Versions::all(version).source_min(Version::V8_0);
     let (mut stage, mut rng) = (start("hidden", versions), StdRng::seed_from_u64(seed));
+    if has_names {
+        stage.run(&["SET GLOBAL binlog_row_metadata = FULL"]);
+    }
     run_script(
         &stage,
         "CREATE TABLE users (id INT PRIMARY KEY, email VARCHAR(40), login TEXT AS (LOWER(email))); \
@@ -214,8 +233,9 @@ fn migrate_at_random(version: Version, seed: u64, has_kafka: bool) {
     let node = stage.node();
     let mut sent = run(
         &stage,
-        "changes --after earliest --until latest --tables d.* --exclude-columns d.users.email",
+        "changes --after earliest --until latest --tables d.* --exclude-columns d.users.email --skip-errors",
     );
+    assert_readable(&sent, has_names);
     for (name, _) in sinks {
         wait_delivered(node, name);
         run(&stage, &format!("sinks pause {name}"));
@@ -253,11 +273,11 @@ fn migrate_at_random(version: Version, seed: u64, has_kafka: bool) {
             .filter(|line| line.to_lowercase().contains("planted")),
     );
     assert!(leaks.is_empty(), "{}", leaks.join("\n"));
-    check_tokens(&mut stage, &format!("d.{table}.{secret}"));
+    check_tokens(&mut stage, &format!("d.{table}.{secret}"), has_names);
 }
 
 /// The tokens are created after the migrations. `column` is the present name of `d.users.email`.
-fn check_tokens(stage: &mut Stage, column: &str) {
+fn check_tokens(stage: &mut Stage, column: &str, has_names: bool) {
     let (address, _) = listen(VecDeque::new());
     stage.node().refuses(
         &words(&format!(
@@ -277,7 +297,7 @@ fn check_tokens(stage: &mut Stage, column: &str) {
     node.process().hang_up();
     let admin = node.admin();
     let read = |token: &str, start: &str| {
-        let request = format!("GET /v1/changes?{start}&until=latest");
+        let request = format!("GET /v1/changes?{start}&until=latest&errors=skip");
         let header = format!("Authorization: Bearer {token}");
         http::request_with(admin, &request, &[&header], "").expect("an answer")
     };
@@ -292,23 +312,22 @@ fn check_tokens(stage: &mut Stage, column: &str) {
         ("last", "snapshot=true"),
     ] {
         let lines = read(token, start).body.to_lowercase();
-        assert!(
-            lines.contains(r#""id":0"#) && !lines.contains(r#""op":"error""#),
-            "{lines}"
-        );
+        assert!(lines.contains(r#""id":0"#), "{lines}");
+        assert_readable(&lines, has_names);
         assert!(
             !lines.contains("planted") && !lines.contains("locked"),
             "{token}: {lines}"
         );
     }
+    let scn = lines(&read("first", "after=latest").body)[0]["scn"].clone();
     stage.source.run(&[
         "CREATE TABLE d.open (id INT PRIMARY KEY)",
         "RENAME TABLE d.open TO d.closed, d.vault TO d.open",
         "INSERT INTO d.open VALUES (2, 'locked')",
     ]);
     let lines = wait::until("the stream stops at the replaced table", || {
-        let request = "GET /v1/changes?after=earliest&until=latest";
-        let response = http::request_raw(admin, request, &["Authorization: Bearer first"], "");
+        let request = format!("GET /v1/changes?after={scn}&until=latest");
+        let response = http::request_raw(admin, &request, &["Authorization: Bearer first"], "");
         let lines = String::from_utf8(response.expect("an answer")).expect("text");
         lines
             .contains("d.open may have the rows of d.vault")

@@ -81,7 +81,7 @@ fn service_tables_are_not_user_data(version: Version, flags: &[&str]) {
             "{output}"
         );
     }
-    let asked = node.succeeds(&words(&format!("{changes} --tables mysql.*")));
+    let asked = node.succeeds(&words(&format!("{changes} --tables mysql.* --skip-errors")));
     assert!(
         asked.contains("rds_sysinfo") && asked.contains(r#""table":"heartbeat""#),
         "{asked}"
