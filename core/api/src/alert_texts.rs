@@ -326,8 +326,7 @@ impl Kind {
                 "The former source may have the only correct copy of those rows.",
                 "Unless it replicates from kingbus, run `kingbus replicas attach HOST:PORT` for it. List the \
                  rows with `kingbus replicas compare HOST:PORT`, repair the source with sql_log_bin = 0, and \
-                 compare again before you rebuild anything. Take a new backup afterwards, since older ones can \
-                 have the wrong rows.",
+                 compare again before any rebuild. Then take a backup: older ones can have wrong rows.",
             ),
             Kind::CandidateDiffers => (
                 "candidate-differs",
