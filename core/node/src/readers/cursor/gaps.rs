@@ -129,8 +129,8 @@ impl Cursor {
             return false;
         }
         let text = format!(
-            "The source has transactions that are not in its binlog, and this client may be missing them. Run \
-             FLUSH BINARY LOGS on the source, and then reload this client. kingbus could not get '{}'",
+            "The source has transactions that are not in its binlog, and this client may be missing them. \
+             Run FLUSH BINARY LOGS on the source, and then reload this client. kingbus could not get '{}'",
             missing()
         );
         self.ended = true;
