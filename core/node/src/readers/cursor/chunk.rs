@@ -30,9 +30,7 @@ impl Cursor {
                 return Step::Wait;
             }
         }
-        if self.refuse_at_skipped(chunk, view, effects)
-            || !self.cross_gap(span, chunk, view, effects)
-        {
+        if !self.cross_gap(span, chunk, view, effects) {
             return Step::Wait;
         }
         if let Some(only) = &self.request.only {
