@@ -73,7 +73,7 @@ fn back_up(operator: &Operator, server: &Server) -> String {
     result["name"].as_str().expect("a name").to_owned()
 }
 
-fn mysqlbinlog(version: Version, arguments: &[&str]) -> String {
+pub(super) fn mysqlbinlog(version: Version, arguments: &[&str]) -> String {
     let mut command = Command::new(mysql_tool_of(version, "mysqlbinlog"));
     let output = command
         .args(["--no-defaults", "-v"])

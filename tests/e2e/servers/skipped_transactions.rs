@@ -11,7 +11,9 @@ use kingbus_harness::proxy::Mode;
 use kingbus_harness::replica_set::{Layout, ReplicaSet};
 use kingbus_harness::wait;
 
-use super::accept_loss::{commit_by_hand, replica_of_node, wait_refused, write_unreplicated};
+use super::accept_loss::{
+    commit_by_hand, mysqlbinlog, replica_of_node, wait_refused, write_unreplicated,
+};
 use super::catch_up::{beside_a_tool, kill_source, promote};
 use crate::sinks::wait_delivered;
 use crate::sinks::webhook::listen;
@@ -198,6 +200,19 @@ fn slow_new_source_with_unstored_gtids_from_a_dump_stops_the_readers() {
     changes(&before["scn"].to_string()).expect(1, "could not get");
     let after = set.status().expect("a status");
     changes(&after["scn"].to_string()).expect(0, "");
+    let read = |status: &serde_json::Value, position: &str| {
+        let (port, file) = (set.cluster.nodes[0].port(), &status["binlog"]["file"]);
+        let file = file.as_str().expect("a name");
+        let line =
+            format!("-R -h127.0.0.1 -P{port} -u{REPL} -p{REPL} --to-last-log -j{position} {file}");
+        mysqlbinlog(promoted.version(), &Vec::from_iter(line.split(' ')))
+    };
+    for position in ["4", &before["binlog"]["position"].to_string()] {
+        let crossing = read(&before, position);
+        assert!(crossing.contains("could not get"), "{position}: {crossing}");
+    }
+    let later = read(&after, "4");
+    assert!(later.contains("INSERT INTO `shop`.`writes`"), "{later}");
 
     let (webhook, _) = listen(VecDeque::new());
     let add = format!("sinks add s --url http://{webhook}/");
@@ -218,6 +233,8 @@ fn slow_new_source_with_unstored_gtids_from_a_dump_stops_the_readers() {
     changes(&after["scn"].to_string()).expect(1, "could not get");
     promoted.run(&["INSERT INTO shop.writes VALUES (NULL, 1, 1)"]);
     set.cluster.wait_executed(&promoted.executed());
+    let crossing = read(&after, &after["binlog"]["position"].to_string());
+    assert!(crossing.contains("could not get"), "{crossing}");
     let last = set.status().expect("a status");
     changes("latest --consumer c --save=true").expect(0, "");
     assert_eq!(
@@ -226,6 +243,8 @@ fn slow_new_source_with_unstored_gtids_from_a_dump_stops_the_readers() {
     );
     promoted.run(&["INSERT INTO shop.writes VALUES (NULL, 2, 2)"]);
     set.cluster.wait_executed(&promoted.executed());
+    let later = read(&last, &last["binlog"]["position"].to_string());
+    assert!(later.contains("INSERT INTO"), "{later}");
     operator.run("sinks resume s").expect(0, "");
     wait_delivered(&set.cluster.nodes[0], "s");
     operator.run("sinks show s").expect(0, "stale");

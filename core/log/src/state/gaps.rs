@@ -12,6 +12,8 @@ use super::safeguards::Safeguards;
 /// Where the store has skipped GTIDs of the source. It is stored as it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Gap {
+    /// The ordinal of the binlog file, and the position in it.
+    pub at: (u64, u64),
     /// The last transaction before it.
     pub after: Scn,
 }
@@ -68,7 +70,9 @@ impl Applied {
             self.catalog.cdc.note_gap(after, self.index);
         }
         if self.stores_promotion_facts() {
-            self.catalog.safeguards.gaps.push(Gap { after });
+            let ordinal = self.file.as_ref().map_or(0, |file| file.ordinal);
+            let at = (ordinal, self.complete_position());
+            self.catalog.safeguards.gaps.push(Gap { at, after });
         }
     }
 
@@ -90,6 +94,7 @@ impl Applied {
 #[test]
 fn position_in_a_later_source_is_after_the_gap() {
     let gap = Gap {
+        at: (2, 400),
         after: Scn::new(1, 5),
     };
     let safeguards = Safeguards {

@@ -231,13 +231,13 @@ impl DumpHandler<'_> {
     }
 
     /// Does the same for the clients that are missing GTIDs which the store has just skipped. A sink's tables
-    /// become stale instead.
+    /// become stale instead, and a client by position is refused when it gets there.
     pub(crate) fn end_cursors_at_gap(&mut self) {
         let skipped = &self.node.applied.skipped;
-        self.close_dumps(|Cursor { request, .. }| {
-            request.reader == ReaderKind::Client
-                && request.place.is_none()
-                && !request.executed.contains_set(skipped)
+        self.close_dumps(|cursor| {
+            cursor.request.reader == ReaderKind::Client
+                && !cursor.is_by_position()
+                && !cursor.request.executed.contains_set(skipped)
         });
     }
 

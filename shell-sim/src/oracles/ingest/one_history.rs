@@ -302,6 +302,21 @@ impl OneHistory {
         all
     }
 
+    /// Returns the GTIDs that were skipped before any transaction from this file and position on, each with
+    /// the entry and with the file of the last transaction before it.
+    pub(crate) fn skipped_from(&self, at: (u64, u64)) -> Vec<(Index, &GtidSet, Option<u64>)> {
+        let skips = self.skipped.iter().filter(|(_, gtids)| !gtids.is_empty());
+        let ahead = skips.filter_map(|(entry, gtids)| {
+            let count = self.transactions.partition_point(|one| one.index < *entry);
+            let (earlier, later) = self.transactions.split_at(count);
+            let is_ahead = later
+                .first()
+                .is_none_or(|next| at <= (next.file, next.start));
+            is_ahead.then(|| (*entry, gtids, earlier.last().map(|last| last.file)))
+        });
+        ahead.collect()
+    }
+
     /// Returns all GTIDs that the store never had.
     pub fn never_had(&self) -> GtidSet {
         let mut all = self.purged.clone();

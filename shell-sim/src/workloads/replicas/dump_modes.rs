@@ -8,11 +8,15 @@ use kingbus_node::config::POSITION_WAIT_MS;
 
 use super::Replicas;
 use crate::engine::Env;
-use crate::oracles::{Verdict, check_dump_is_complete, place_is_refused};
+use crate::models::replica::Conn;
+use crate::oracles::{OneHistory, Verdict, Violation, check_dump_is_complete, place_is_refused};
 
 /// The shares of dumps that are requested by position, where that is possible, and as non-blocking.
 const BY_POSITION_PPM: u64 = 700_000;
 const NON_BLOCKING_PPM: u64 = 150_000;
+
+/// The first cluster version that stores where GTIDs were skipped.
+const GAPS_VERSION: u8 = 7;
 
 impl Replicas {
     /// Builds the request for a replica's new connection, and records what the replica may expect.
@@ -64,9 +68,11 @@ impl Replicas {
         let Some(file) = place.and_then(|place| oracles.history.files.named(&place.file)) else {
             return place_is_refused(text);
         };
+        let start = start_of(conn, &oracles.history);
+        let is_before_skip = start.is_some_and(|at| !oracles.history.skipped_from(at).is_empty());
         let is_true = match reason {
             DumpError::NoSuchFile => file.first < oracles.purges.first(conn.node),
-            _ => file.has_gap,
+            _ => file.has_gap || is_before_skip && text.contains("could not get"),
         };
         // The replica may have got its position from a node that was further ahead.
         let waited_ms = (env.nodes[conn.node].process.ticks - conn.requested_tick) * TICK_MS;
@@ -83,4 +89,33 @@ impl Replicas {
             place_is_refused(text)
         }
     }
+}
+
+/// Checks that a dump by position has not taken a replica past skipped GTIDs that it is missing. An older
+/// cluster version does not store where they were.
+pub(super) fn check_no_skip_passed(
+    conn: &Conn,
+    has: &GtidSet,
+    transaction: usize,
+    history: &OneHistory,
+) -> Verdict {
+    let Some(start) = start_of(conn, history) else {
+        return Ok(());
+    };
+    let received = history.transactions()[transaction].index;
+    for (entry, gtids, file) in history.skipped_from(start) {
+        let is_passed = entry < received && Some(start.0) <= file;
+        if is_passed && history.version_at(entry) >= GAPS_VERSION && !has.contains_set(gtids) {
+            let text =
+                format!("a dump by position has passed {gtids}, which the store has skipped");
+            return Err(Violation::new("no_gap_no_repeat", text));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the file ordinal and the position from which a dump was requested.
+fn start_of(conn: &Conn, history: &OneHistory) -> Option<(u64, u64)> {
+    let place = conn.by_position.as_ref()?;
+    Some((history.files.ordinal_of(&place.file)?, place.position))
 }

@@ -7,6 +7,7 @@ use kingbus_binlog::gtid::GtidSet;
 use kingbus_node::config::REPLICA_CREDIT_BYTES;
 use kingbus_node::io::{Input, ReplicaEffect, ReplicaInput};
 
+use super::dump_modes::check_no_skip_passed;
 use super::{END_OF_FILE, Replicas, to_replica};
 use crate::engine::shell::corruption::read_slice;
 use crate::engine::trace::Note;
@@ -176,6 +177,9 @@ impl Replicas {
             .hit_if(conn.stream.was_rotated_back, "replica_rotated_back");
         let inside = conn.stream.inside();
         let node = conn.node;
+        if let Some(last) = got.last() {
+            check_no_skip_passed(conn, &model.have.executed, *last, &env.oracles.history)?;
+        }
         for transaction in got {
             env.oracles
                 .steady

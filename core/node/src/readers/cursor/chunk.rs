@@ -30,7 +30,9 @@ impl Cursor {
                 return Step::Wait;
             }
         }
-        if !self.cross_gap(span, chunk, view, effects) {
+        if self.refuse_at_skipped(chunk, view, effects)
+            || !self.cross_gap(span, chunk, view, effects)
+        {
             return Step::Wait;
         }
         if let Some(only) = &self.request.only {

@@ -2,7 +2,8 @@
 //! transactions, because they precede the start of the stream or are stored in an earlier file.
 
 use bytes::Bytes;
-use kingbus_api::dump::Gaps;
+use kingbus_api::dump::{Gaps, OnAbandoned};
+use kingbus_api::dump_errors::DumpError;
 use kingbus_base::types::{Coordinate, Index, Span};
 use kingbus_binlog::event::{
     Checksum, Header, for_mid_file_start, make_gap_incident, make_rotate, parse_previous_gtids,
@@ -108,6 +109,37 @@ impl Cursor {
         }
     }
 
+    /// Ends a dump by position before it passes GTIDs that the store has skipped. As at a hole in a file, a
+    /// position cannot show that the client has them. Returns whether it has ended the dump.
+    pub(super) fn refuse_at_skipped(
+        &mut self,
+        chunk: &ChunkRow,
+        view: &View<'_>,
+        effects: &mut Vec<CursorEffect>,
+    ) -> bool {
+        let Some(started_at) = self.started_at else {
+            return false;
+        };
+        let passed = started_at..(chunk.file_ordinal, chunk.end_position);
+        let mut gaps = view.applied.catalog.safeguards.gaps.iter();
+        let missing = || view.applied.skipped.minus(&self.request.executed);
+        if self.request.on_abandoned != OnAbandoned::Refuse
+            || !gaps.any(|gap| passed.contains(&gap.at))
+            || missing().is_empty()
+        {
+            return false;
+        }
+        let text = format!(
+            "The source has transactions that are not in its binlog, and this client may be missing them. \
+             Resume by GTID, or run FLUSH BINARY LOGS on the source and then reload this client. kingbus could \
+             not get '{}'",
+            missing()
+        );
+        self.ended = true;
+        effects.push(CursorEffect::Refuse(DumpError::InvalidPosition, text));
+        true
+    }
+
     /// Handles a gap before this chunk, if there is one. Returns false if the chunk cannot be sent yet.
     pub(super) fn cross_gap(
         &mut self,
@@ -117,8 +149,7 @@ impl Cursor {
         effects: &mut Vec<CursorEffect>,
     ) -> bool {
         let position = chunk.start_position;
-        let is_by_position = self.sent.is_none();
-        if !is_by_position || chunk.begins_file || position <= self.position {
+        if !self.is_by_position() || chunk.begins_file || position <= self.position {
             return true;
         }
         let (file, gaps) = match (&self.begins_in, &self.announced) {

@@ -184,6 +184,8 @@ pub(crate) struct Cursor {
     pub(crate) abandonments: Option<usize>,
     /// What a dump from a binlog position must not reach.
     barred: Option<Box<Abandoned>>,
+    /// The file ordinal and the position at which such a dump has started.
+    started_at: Option<(u64, u64)>,
 }
 
 /// Whether the cursor made progress.
@@ -237,6 +239,7 @@ impl Cursor {
                 OnAbandoned::Decode(known) => Some(known),
             },
             barred: view.applied.abandoned().barring(&request).map(Box::new),
+            started_at: None,
             request,
         };
         if let Some(coordinate) = cursor.request.place.take() {
@@ -290,6 +293,10 @@ impl Cursor {
     pub(crate) fn needs(&self) -> Index {
         let in_flight = self.in_flight.first(self.caught_up);
         in_flight.map_or(self.reads(), |entry| entry.min(self.reads()))
+    }
+
+    pub(crate) fn is_by_position(&self) -> bool {
+        self.sent.is_none()
     }
 
     pub(crate) fn is_ahead(&self) -> bool {

@@ -177,6 +177,7 @@ impl Cursor {
     fn found_file(&mut self, coordinate: Coordinate, file: &BinlogFile, view: &View<'_>) {
         self.next = file.first;
         self.begins_in = Some((file.ordinal, file.name.clone()));
+        self.started_at = Some((file.ordinal, coordinate.position));
         self.first_file_gaps = self
             .request
             .gaps
