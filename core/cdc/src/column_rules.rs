@@ -6,7 +6,7 @@ use kingbus_api::schema::TableDescription;
 use kingbus_base::injected::{Bug, injected};
 use kingbus_base::sql::Token;
 use kingbus_rows::table_map::{Column, Table};
-use kingbus_schema::filter::{TableRules, Treatment};
+use kingbus_schema::filter::{TableRules, Treatment, column_pattern};
 use kingbus_schema::{
     Ddl, Definition, History, Name, Renames, SchemaFollower, Selection, Statement, fold_case,
 };
@@ -36,6 +36,12 @@ impl SeenRenames {
             ..SeenRenames::default()
         }
     }
+}
+
+#[derive(Clone, Copy)]
+pub(crate) enum ColumnsFrom {
+    TableMap,
+    QueryServer,
 }
 
 /// A sink's column rules, with the renames that its stream knows of. The default is no rules.
@@ -190,6 +196,30 @@ impl Scope {
         Ok(())
     }
 
+    /// Fails if one of a table's columns may have the values of a hidden one that has vanished.
+    pub(crate) fn check_vanished(&self, name: &Name, columns: &[Column]) -> Result<(), TableError> {
+        if !self.may_exclude_columns(name) {
+            return Ok(());
+        }
+        let is_exposed = |(_, vanished): &(Name, String)| {
+            let hidden = self.treatment(name, vanished);
+            let mut treatments = columns
+                .iter()
+                .map(|column| self.treatment(name, &column.name));
+            treatments.any(|shown| shown.identifies_rows() && shown < hidden)
+        };
+        let vanished = self.seen.renames.vanished_columns(name);
+        let Some((table, column)) = vanished.into_iter().find(is_exposed) else {
+            return Ok(());
+        };
+        // A token must not learn the name of a column that is excluded for it.
+        let is_named = *self.privileges.treatment(name, &column) != Treatment::Exclude;
+        Err(TableError::HiddenColumnVanished {
+            table: format!("{}.{}", name.0, name.1),
+            pattern: column_pattern(&table, is_named.then_some(&column)),
+        })
+    }
+
     /// Applies the rules as of transaction `number`.
     pub(crate) fn follow_schema(&mut self, schema: &SchemaFollower, number: u64) {
         if !self.has_exclusions() {
@@ -231,6 +261,7 @@ impl Scope {
         &mut self,
         name: &Name,
         columns: &[Column],
+        origin: ColumnsFrom,
         schema: &SchemaFollower,
         number: u64,
     ) {
@@ -241,11 +272,19 @@ impl Scope {
         let earlier = schema
             .history()
             .and_then(|history| history.last_definition(name, number));
-        if let Some((_, earlier)) = earlier
+        if let Some((since, earlier)) = earlier
             && self.may_exclude_columns(name)
         {
             let columns: Vec<_> = columns.iter().map(|column| &*column.name).collect();
-            self.seen.renames.infer(number, name, earlier, &columns);
+            let vanished = self.seen.renames.infer(number, name, earlier, &columns);
+            // A query server may go on without the column, so a confirmation lasts until the table's next DDL.
+            let noticed = match origin {
+                ColumnsFrom::TableMap => number,
+                ColumnsFrom::QueryServer => since,
+            };
+            self.seen
+                .renames
+                .note_vanished(noticed, name, since, &vanished);
             self.apply_renames(number);
         }
     }

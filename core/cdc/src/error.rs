@@ -64,6 +64,11 @@ pub enum TableError {
     )]
     HiddenColumnMissing { database: String, table: String },
     #[error(
+        "a hidden column of {table} has disappeared without DDL in the binlog, so another column may have \
+         its values now. If one has, hide that too. Then run `kingbus schema snapshot --reveal '{pattern}'`"
+    )]
+    HiddenColumnVanished { table: String, pattern: String },
+    #[error(
         "{table} may have the rows of {excluded}, which is excluded. In the tables of the sink or token, add \
          '!{table}' to exclude it too, or '{table}' to deliver it. If it is listed already, add \
          '{table}*' as well"

@@ -15,7 +15,7 @@ use kingbus_schema::{
 };
 
 use crate::StreamOptions;
-use crate::column_rules::SeenRenames;
+use crate::column_rules::{ColumnsFrom, SeenRenames};
 use crate::connect::{RecordShape, RecordStyle};
 use crate::error::{DecodeError, TableError};
 use crate::masks::Masks;
@@ -262,12 +262,18 @@ impl Tables {
                         || self.needs_defaults(fitting)
                         || table.known < MetadataLevel::History;
                     if table.known == MetadataLevel::Names {
-                        self.scope
-                            .follow_columns(name, &table.columns, schema, number);
+                        self.scope.follow_columns(
+                            name,
+                            &table.columns,
+                            ColumnsFrom::TableMap,
+                            schema,
+                            number,
+                        );
                         self.scope
                             .check_columns(name, &table.columns)
                             .inspect_err(|_| needs_definition = true)?;
                     }
+                    self.scope.check_vanished(name, &table.columns)?;
                     let mut selected = self.select(name, table, fitting)?;
                     selected.lacks_defaults =
                         self.needs_defaults(fitting) && schema.history().is_some();

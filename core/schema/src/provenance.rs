@@ -36,6 +36,35 @@ pub(crate) enum Fact<'a> {
     Dropped,
     /// In lower case.
     DroppedColumn(&'a str),
+    /// The transaction keeps repetitions apart. The column is in lower case.
+    Vanished(Vanishing, u64, &'a str),
+}
+
+/// What is known about a column that has vanished without DDL in the binlog.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Vanishing {
+    Noticed,
+    Confirmed,
+}
+
+impl Vanishing {
+    /// Reads a [`Fact::Vanished`], and returns its column too.
+    pub(crate) fn parse(origin: &Origin) -> Option<(Vanishing, &str)> {
+        let Origin::Input { column, input } = origin else {
+            return None;
+        };
+        let (word, rest) = input.split_once(' ').filter(|_| column.is_empty())?;
+        let mut kinds = [Vanishing::Noticed, Vanishing::Confirmed].into_iter();
+        let kind = kinds.find(|kind| kind.word() == word)?;
+        Some((kind, rest.split_once(' ')?.1.strip_suffix(' ')?))
+    }
+
+    fn word(self) -> &'static str {
+        match self {
+            Vanishing::Noticed => "vanished",
+            Vanishing::Confirmed => "confirmed",
+        }
+    }
 }
 
 impl Fact<'_> {
@@ -45,6 +74,7 @@ impl Fact<'_> {
             Fact::Created => "created ".to_owned(),
             Fact::Dropped => "dropped ".to_owned(),
             Fact::DroppedColumn(column) => format!("dropped {column} "),
+            Fact::Vanished(kind, number, column) => format!("{} {number} {column} ", kind.word()),
         };
         Origin::Input {
             column: String::new(),
@@ -150,7 +180,7 @@ impl Renames {
         }
     }
 
-    fn note(&mut self, number: u64, table: &Name, fact: Fact<'_>) {
+    pub(crate) fn note(&mut self, number: u64, table: &Name, fact: Fact<'_>) {
         self.lineage.add(number, table, fact.stored());
     }
 }

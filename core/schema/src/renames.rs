@@ -98,8 +98,14 @@ impl Renames {
     }
 
     /// Records the renames that the binlog may lack, given a table's earlier definition and its present
-    /// columns. A column that has vanished may have become any that has appeared.
-    pub fn infer(&mut self, number: u64, table: &Name, earlier: &Definition, present: &[&str]) {
+    /// columns. Returns those that have vanished, each of which may have become any that has appeared.
+    pub fn infer(
+        &mut self,
+        number: u64,
+        table: &Name,
+        earlier: &Definition,
+        present: &[&str],
+    ) -> Vec<String> {
         let old: BTreeSet<_> = earlier
             .columns
             .iter()
@@ -107,8 +113,11 @@ impl Renames {
             .collect();
         let new: BTreeSet<_> = present.iter().map(|name| fold_case(name)).collect();
         let former = self.former_names(table, u64::MAX);
-        let explained: BTreeSet<_> = new.iter().flat_map(|name| former.of_column(name)).collect();
-        let pairs = old.difference(&explained).flat_map(|vanished| {
+        let renamed =
+            BTreeSet::from_iter(new.difference(&old).flat_map(|name| former.of_column(name)));
+        let missing = old.difference(&new).filter(|name| !renamed.contains(*name));
+        let vanished = Vec::from_iter(missing.cloned());
+        let pairs = vanished.iter().flat_map(|vanished| {
             new.difference(&old)
                 .map(move |appeared| (vanished, appeared))
         });
@@ -118,6 +127,7 @@ impl Renames {
             let (column, input) = (vanished.clone(), appeared.clone());
             self.lineage.add(0, table, Origin::Input { column, input });
         }
+        vanished
     }
 
     /// Records that unlogged DDL has moved a table's columns at some time before transaction `number`.
@@ -441,7 +451,8 @@ impl History {
                 self.last_definition(name, u64::MAX).zip(columns)
                 && self.changed_at(name) <= began
             {
-                renames.infer(from, name, earlier, &columns);
+                let vanished = renames.infer(from, name, earlier, &columns);
+                renames.note_vanished(began + 1, name, from, &vanished);
             }
         }
         self.renames = renames;

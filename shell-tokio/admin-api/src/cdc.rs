@@ -102,6 +102,14 @@ pub struct WantedTables {
     pub scn: Option<u64>,
 }
 
+/// Query parameters of `POST /v1/schema`.
+#[derive(Deserialize, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct SchemaSnapshot {
+    /// Hidden columns that have disappeared without DDL in the binlog, and whose tables may be delivered again.
+    pub reveal: Option<String>,
+}
+
 /// Query parameters of `DELETE /v1/schema`.
 #[derive(Deserialize, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

@@ -23,8 +23,8 @@ use crate::binlog::{
 };
 use crate::cdc::{
     AvroSchemas, NewPlace, NewQueryServer, NewSink, NewSnapshot, QueryServerSet, SchemaRemoval,
-    SinkDetails, SinkReset, StaleSelection, VerifyTable, WantedAvroSchemas, WantedChanges,
-    WantedTables,
+    SchemaSnapshot, SinkDetails, SinkReset, StaleSelection, VerifyTable, WantedAvroSchemas,
+    WantedChanges, WantedTables,
 };
 use crate::cluster::{
     Change, EventsQuery, ExpectedVoters, LeaderTransfer, NewLeader, NewPassword, NewUser,
@@ -142,7 +142,7 @@ pub const CANCEL_SNAPSHOTS: Endpoint<Id, (), (), Done> = at("DELETE /v1/consumer
 pub const SCHEMA: Endpoint<(), WantedTables, (), Vec<KnownTable>> = at("GET /v1/schema");
 pub const AVRO_SCHEMAS: Endpoint<(), WantedAvroSchemas, (), AvroSchemas> =
     at("GET /v1/schema/avro");
-pub const SNAPSHOT_SCHEMA: Endpoint<(), (), (), Operation> = at("POST /v1/schema");
+pub const SNAPSHOT_SCHEMA: Endpoint<(), SchemaSnapshot, (), Operation> = at("POST /v1/schema");
 pub const REMOVE_SCHEMA: Endpoint<(), SchemaRemoval, (), Done> = at("DELETE /v1/schema");
 pub const QUERY_SERVER: Endpoint<(), (), (), Option<QueryServerStatus>> =
     at("GET /v1/query-server");

@@ -225,6 +225,62 @@ fn removed_history_forgets_no_move() {
     assert!(!lines.contains("hidden-"), "{lines}");
 }
 
+fn hidden_column_under_a_visible_name_stops_delivery(name: &str, metadata: &str) {
+    let option = format!("--binlog-row-metadata={metadata}");
+    let stage = Stage::start(name, 1, Versions::all(Version::V8_4), &[&option]);
+    let (address, receiver) = listen(VecDeque::new());
+    let received = || receiver.lock().expect("no panic").accepted.clone();
+    let node = stage.node();
+    stage.run(&[
+        "CREATE DATABASE shop",
+        "CREATE TABLE shop.users (id INT PRIMARY KEY, name VARCHAR(50), ssn VARCHAR(50))",
+    ]);
+    let rule = "--exclude-columns shop.*.ssn";
+    run(
+        &stage,
+        &format!("sinks add s --url http://{address}/ {rule}"),
+    );
+    stage.run(&["INSERT INTO shop.users VALUES (1, 'name-1', 'hidden-1')"]);
+    wait_delivered(node, "s");
+    stage.run(&[
+        "SET sql_log_bin = 0",
+        "ALTER TABLE shop.users DROP name, RENAME COLUMN ssn TO name, ADD note VARCHAR(50)",
+        "SET sql_log_bin = 1",
+        "UPDATE shop.users SET id = 2",
+    ]);
+    let advice = "schema snapshot --reveal 'shop.users.ssn'";
+    node.wait_output(&["sinks", "show", "s"], advice);
+
+    // A read of the definitions confirms nothing.
+    run(&stage, "schema snapshot");
+    let replay = format!("changes --after earliest --until latest {rule}");
+    node.refuses(&words(&replay), advice);
+    node.refuses(
+        &words("schema snapshot --reveal shop.users.snn"),
+        "Check the spelling",
+    );
+    assert!(!received().contains("hidden-"), "{}", received());
+
+    run(&stage, &format!("sinks set s {rule},shop.users.name"));
+    run(&stage, &advice.replace('\'', ""));
+    run(&stage, "sinks set s --on-stale skipped=resnapshot");
+    stage.run(&["INSERT INTO shop.users VALUES (12345, 'hidden-3', NULL)"]);
+    wait::until("the row arrives", || {
+        received().contains(r#""id":12345"#).then_some(())
+    });
+    assert!(!received().contains("hidden-"), "{}", received());
+}
+
+#[test]
+fn hidden_column_under_a_visible_name_stops_delivery_with_full_metadata() {
+    hidden_column_under_a_visible_name_stops_delivery("vanished-full", "FULL");
+}
+
+#[test]
+fn hidden_column_under_a_visible_name_stops_delivery_with_minimal_metadata() {
+    hidden_column_under_a_visible_name_stops_delivery("vanished-minimal", "MINIMAL");
+}
+
 #[test]
 fn moved_column_never_reveals_a_hidden_one_with_minimal_metadata() {
     moved_column_never_reveals_a_hidden_one("column-order", Version::V8_4);

@@ -49,6 +49,9 @@ impl Snapshot {
                 if let Err(error) = tables.scope.check_table(&name) {
                     return self.failures.add(failure(error));
                 }
+                if let Err(error) = tables.scope.check_vanished(&name, &layout.all_columns) {
+                    return self.failures.add(failure(error));
+                }
                 let number = Scn(lines.transaction.scn).number();
                 if let Err(error) = tables.check_read_key(&layout.table, schema, number) {
                     return self.failures.add(failure(error));

@@ -10,6 +10,7 @@ mod pattern;
 mod sets;
 pub mod shadow;
 mod table_rules;
+mod vanished;
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -23,6 +24,7 @@ pub use self::pattern::InvalidPattern;
 use self::pattern::{Glob, Pattern, parse_list};
 pub use self::sets::pattern_of;
 pub use self::table_rules::TableRules;
+pub use self::vanished::column_pattern;
 use crate::renames::Successors;
 use crate::{Name, Renames, fold_case, service_tables};
 

@@ -58,6 +58,27 @@ impl SchemaTracker {
         }
     }
 
+    /// Stores the result of [`History::confirm_vanished`].
+    pub async fn confirm_vanished(
+        &self,
+        node: &NodeHandle,
+        patterns: &str,
+    ) -> Result<Vec<String>, Refusal> {
+        let _writing = self.writing.lock().await;
+        let before = status(node).await?;
+        let history = self.current(node).await?;
+        let history =
+            history.ok_or_else(|| Refusal::rejected("the schema history has been removed"))?;
+        let mut history = Arc::unwrap_or_clone(history);
+        let columns = history
+            .confirm_vanished(patterns)
+            .map_err(Refusal::rejected)?;
+        self.write(node, &history, &before, None)
+            .await
+            .map_err(Refusal::rejected)?;
+        Ok(columns)
+    }
+
     pub(crate) async fn read(
         &self,
         node: &NodeHandle,

@@ -2,7 +2,7 @@
 
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
-use kingbus_admin_api::cdc::{SchemaRemoval, WantedAvroSchemas, WantedTables};
+use kingbus_admin_api::cdc::{SchemaRemoval, SchemaSnapshot, WantedAvroSchemas, WantedTables};
 use kingbus_admin_api::endpoints;
 use kingbus_api::schema::{ColumnDescription, KnownTable};
 
@@ -19,7 +19,14 @@ pub(crate) enum SchemaCommand {
     /// Print the Avro schema that a sink registers for a table
     Avro(AvroArgs),
     /// Read the source's table definitions now, and resume tracking if it was stopped
-    Snapshot(NodeArgs),
+    Snapshot {
+        #[command(flatten)]
+        node: NodeArgs,
+        /// Confirm that no visible column has the values of these hidden ones, which have disappeared without
+        /// DDL in the binlog
+        #[arg(long, value_name = "PATTERNS")]
+        reveal: Option<String>,
+    },
     /// Delete the schema history, and stop tracking until the next snapshot
     Remove {
         #[command(flatten)]
@@ -64,9 +71,9 @@ impl SchemaCommand {
                 }
             }
             SchemaCommand::Avro(args) => avro(args),
-            SchemaCommand::Snapshot(node) => message(&operation::run_operation(
+            SchemaCommand::Snapshot { node, reveal } => message(&operation::run_operation(
                 &node.client()?,
-                &endpoints::SNAPSHOT_SCHEMA,
+                &endpoints::SNAPSHOT_SCHEMA.query(&SchemaSnapshot { reveal }),
             )?),
             SchemaCommand::Remove { node, reveal } => {
                 let removal = SchemaRemoval { reveal };

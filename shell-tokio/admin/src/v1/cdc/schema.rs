@@ -8,7 +8,7 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use axum::{Extension, Json};
 use kingbus_admin_api::Done;
-use kingbus_admin_api::cdc::{SchemaRemoval, WantedTables};
+use kingbus_admin_api::cdc::{SchemaRemoval, SchemaSnapshot, WantedTables};
 use kingbus_api::refusal::Refusal;
 use kingbus_api::schema::KnownTable;
 use kingbus_binlog::scn::Scn;
@@ -81,12 +81,25 @@ pub(crate) async fn get(
     Ok(array)
 }
 
-pub(crate) async fn read(port: Port) -> Result<Started, Response> {
-    info!("request to take a schema snapshot");
+pub(crate) async fn read(
+    port: Port,
+    asked: Result<Query<SchemaSnapshot>, QueryRejection>,
+) -> Result<Started, Response> {
+    let Query(SchemaSnapshot { reveal }) =
+        asked.map_err(|rejection| error(StatusCode::BAD_REQUEST, &rejection.body_text()))?;
+    info!(reveal, "request to take a schema snapshot");
     let this = port.clone();
     port.begin("take a schema snapshot".to_owned(), async move {
         let node = this.node().await?;
         this.tracker.read_source(&node).await?;
+        if let Some(patterns) = reveal {
+            let columns = this.tracker.confirm_vanished(&node, &patterns).await?;
+            return Ok(format!(
+                "Confirmed that no visible column has the values of {}. If a sink has stopped at that, run \
+                 `kingbus sinks resume`.\n",
+                columns.join(", ")
+            ));
+        }
         let history = this
             .tracker
             .current(&node)
