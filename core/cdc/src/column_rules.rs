@@ -13,6 +13,7 @@ use kingbus_schema::{
 
 use crate::StreamOptions;
 use crate::error::TableError;
+use crate::snapshot::Layout;
 use crate::table_cache::Scope;
 
 /// The renames in the schema history, and those that the stream has seen itself.
@@ -36,12 +37,6 @@ impl SeenRenames {
             ..SeenRenames::default()
         }
     }
-}
-
-#[derive(Clone, Copy)]
-pub(crate) enum ColumnsFrom {
-    TableMap,
-    QueryServer,
 }
 
 /// A sink's column rules, with the renames that its stream knows of. The default is no rules.
@@ -202,7 +197,8 @@ impl Scope {
             return Ok(());
         }
         let is_exposed = |(_, vanished): &(Name, String)| {
-            let hidden = self.treatment(name, vanished);
+            let hidden = self.filter.treatment_of_vanished(name, vanished);
+            let hidden = hidden.max(self.privileges.treatment_of_vanished(name, vanished));
             let mut treatments = columns
                 .iter()
                 .map(|column| self.treatment(name, &column.name));
@@ -217,6 +213,30 @@ impl Scope {
         Err(TableError::HiddenColumnVanished {
             table: format!("{}.{}", name.0, name.1),
             pattern: column_pattern(&table, is_named.then_some(&column)),
+        })
+    }
+
+    /// Returns one of a query server's computed columns that may show a hidden value, because the history does
+    /// not have its expression.
+    pub(crate) fn unknown_computed<'a>(
+        &self,
+        name: &Name,
+        layout: &'a Layout,
+        definition: Option<&Definition>,
+    ) -> Option<&'a String> {
+        if self.seen.lacks_history || !self.may_exclude_columns(name) {
+            return None;
+        }
+        let columns = layout.all_columns.iter();
+        let strictest = columns
+            .map(|column| self.treatment(name, &column.name))
+            .max()?;
+        layout.computed.iter().find(|column| {
+            let mut known = definition.into_iter().flat_map(|known| &known.columns);
+            let shown = self.treatment(name, column);
+            shown.identifies_rows()
+                && shown < strictest
+                && !known.any(|other| fold_case(&other.name) == fold_case(column))
         })
     }
 
@@ -261,12 +281,14 @@ impl Scope {
         &mut self,
         name: &Name,
         columns: &[Column],
-        origin: ColumnsFrom,
         schema: &SchemaFollower,
         number: u64,
     ) {
+        let columns: Vec<_> = columns.iter().map(|column| &*column.name).collect();
         if let Some(history) = schema.history().filter(|_| self.has_exclusions()) {
-            self.seen.renames.note_unlogged_table(number, name, history);
+            self.seen
+                .renames
+                .note_unlogged_table(number, name, &columns, history);
             self.apply_renames(number);
         }
         let earlier = schema
@@ -275,16 +297,12 @@ impl Scope {
         if let Some((since, earlier)) = earlier
             && self.may_exclude_columns(name)
         {
-            let columns: Vec<_> = columns.iter().map(|column| &*column.name).collect();
             let vanished = self.seen.renames.infer(number, name, earlier, &columns);
-            // A query server may go on without the column, so a confirmation lasts until the table's next DDL.
-            let noticed = match origin {
-                ColumnsFrom::TableMap => number,
-                ColumnsFrom::QueryServer => since,
-            };
+            // The history has its own record of what the source has lost. A query server may go on without the
+            // column, so a confirmation lasts until the table's next definition.
             self.seen
                 .renames
-                .note_vanished(noticed, name, since, &vanished);
+                .note_vanished(since, name, since, &vanished);
             self.apply_renames(number);
         }
     }

@@ -15,10 +15,11 @@ use kingbus_schema::{
 };
 
 use crate::StreamOptions;
-use crate::column_rules::{ColumnsFrom, SeenRenames};
+use crate::column_rules::SeenRenames;
 use crate::connect::{RecordShape, RecordStyle};
 use crate::error::{DecodeError, TableError};
 use crate::masks::Masks;
+use crate::snapshot::Layout;
 use crate::snapshot::error::ReadError;
 
 /// Maximum number of table maps cached between statements.
@@ -260,15 +261,13 @@ impl Tables {
                     definition.inspect(|definition| table.complete(definition));
                     needs_definition = lacks_precision
                         || self.needs_defaults(fitting)
-                        || table.known < MetadataLevel::History;
+                        || table.known < MetadataLevel::History
+                        // Only the definition shows that a column is computed from a hidden one.
+                        || self.scope.may_exclude_columns(name)
+                            && !definition.is_some_and(|known| table.is_defined_by(known));
                     if table.known == MetadataLevel::Names {
-                        self.scope.follow_columns(
-                            name,
-                            &table.columns,
-                            ColumnsFrom::TableMap,
-                            schema,
-                            number,
-                        );
+                        self.scope
+                            .follow_columns(name, &table.columns, schema, number);
                         self.scope
                             .check_columns(name, &table.columns)
                             .inspect_err(|_| needs_definition = true)?;
@@ -294,6 +293,8 @@ impl Tables {
             self.described_bytes += table.as_ref().map_or(0, SelectedTable::memory_bytes);
             described.valid = number..expires;
             described.mapping = match table {
+                // Its columns have shown that it is an excluded table under another name.
+                _ if !self.scope.wants(name) => Mapping::Skipped,
                 Ok(table) => Mapping::Selected(Box::new(table)),
                 // The bookkeeping tables of gh-ost have none of the included columns.
                 Err(TableError::AllExcluded { .. })
@@ -351,15 +352,37 @@ impl Tables {
     }
 
     /// Asks for the definition of a table whose snapshot starts after transaction `number`, if its schemas
-    /// need that.
-    pub(crate) fn request_defaults(&self, name: &Name, schema: &mut SchemaFollower, number: u64) {
-        if self.needs_defaults(definition_after(schema, name, number)) {
+    /// or column rules need that.
+    pub(crate) fn request_definition(&self, name: &Name, schema: &mut SchemaFollower, number: u64) {
+        let definition = definition_after(schema, name, number);
+        if self.needs_defaults(definition)
+            || definition.is_none() && self.scope.may_exclude_columns(name)
+        {
             schema.request(number, name);
         }
     }
 
+    /// Fails if the query server's columns could reveal a hidden one, or give a sink another key.
+    pub(crate) fn check_layout(
+        &self,
+        layout: &Layout,
+        schema: &SchemaFollower,
+        number: u64,
+    ) -> Result<(), ReadError> {
+        let name = (layout.table().database.clone(), layout.table().name.clone());
+        self.scope.check_table(&name)?;
+        self.scope.check_vanished(&name, &layout.all_columns)?;
+        let definition = definition_after(schema, &name, number);
+        if let Some(column) = self.scope.unknown_computed(&name, layout, definition) {
+            return Err(ReadError::UnknownComputed {
+                column: format!("{}.{}.{column}", name.0, name.1),
+            });
+        }
+        self.check_read_key(layout.table(), schema, number)
+    }
+
     /// Fails if a sink's reads would have another key than its changes. A replica can add one of its own.
-    pub(crate) fn check_read_key(
+    fn check_read_key(
         &self,
         read: &Table,
         schema: &SchemaFollower,

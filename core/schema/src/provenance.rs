@@ -111,25 +111,21 @@ impl Renames {
                 let is_new = before.is_new_name(table);
                 // A dump has the layout of SHOW CREATE TABLE.
                 let is_dump = is_new && statement.author != Author::Client;
-                let namesakes = if is_new {
-                    before.namesakes(table)
-                } else {
-                    Vec::new()
-                };
-                if (statement.is_filled || is_dump || !namesakes.is_empty())
+                let has_namesakes = is_new && !before.namesakes(table).is_empty();
+                if (statement.is_filled || is_dump || has_namesakes)
                     && let Some(created) = before.created(table, *body, statement)
                 {
                     let columns = column_names(&created);
-                    let mut originals =
-                        Vec::from_iter(namesakes.into_iter().filter_map(|(name, other)| {
-                            let others = column_names(other);
-                            let is_part = columns.len() > 1 && columns.is_subset(&others);
-                            (is_part || others.is_subset(&columns)).then_some(name)
-                        }));
+                    let names = Vec::from_iter(created.columns.iter().map(|column| &*column.name));
+                    let mut originals = if has_namesakes {
+                        before.namesakes_like(table, &names)
+                    } else {
+                        Vec::new()
+                    };
                     if statement.is_filled {
                         originals.extend(before.possible_originals(&table.0, &columns));
                     } else if is_dump {
-                        originals.extend(before.twins(table, &created));
+                        originals.extend(before.twins(table, &names));
                     }
                     for original in originals {
                         self.lineage
@@ -157,9 +153,27 @@ impl Renames {
     }
 
     /// Records a table that has appeared without DDL in the binlog, if `history` is known to be missing it.
-    pub fn note_unlogged_table(&mut self, number: u64, table: &Name, history: &History) {
+    /// Like one from a dump, it may be another table under a new name.
+    pub fn note_unlogged_table(
+        &mut self,
+        number: u64,
+        table: &Name,
+        columns: &[&str],
+        history: &History,
+    ) {
         if history.knows_all_of(&table.0) {
             self.note_table(number, table, history);
+        }
+        let Some(created) = self.since(table, Fact::Created) else {
+            return;
+        };
+        if history.last_definition(table, number).is_none() {
+            let mut originals = history.twins(table, columns);
+            originals.extend(history.namesakes_like(table, columns));
+            for original in originals {
+                self.lineage
+                    .add(created, table, Origin::Copy(original.clone()));
+            }
         }
     }
 
@@ -274,25 +288,30 @@ impl History {
         found
     }
 
-    /// Returns the other tables of a database that have the same columns in the same order.
-    fn twins(&self, table: &Name, created: &Definition) -> Vec<&Name> {
+    /// Returns the [namesakes](Self::namesakes) all of whose columns a new table has, or several and no others.
+    fn namesakes_like(&self, table: &Name, columns: &[&str]) -> Vec<&Name> {
+        let columns = folded_names(columns.iter().copied());
+        let similar = self.namesakes(table).into_iter().filter(|(_, other)| {
+            let others = column_names(other);
+            columns.len() > 1 && columns.is_subset(&others) || others.is_subset(&columns)
+        });
+        similar.map(|(name, _)| name).collect()
+    }
+
+    /// Returns the other tables of a database that last had the same columns in the same order.
+    fn twins(&self, table: &Name, columns: &[&str]) -> Vec<&Name> {
         let (database, _) = self.key(table);
         let is_twin = |other: &Definition| {
-            other.columns.len() == created.columns.len()
-                && other
-                    .columns
-                    .iter()
-                    .zip(&created.columns)
-                    .all(|(a, b)| a.name == b.name)
+            other.columns.len() == columns.len()
+                && other.columns.iter().zip(columns).all(|(a, b)| a.name == *b)
         };
         let others = self.tables.range((database.clone(), String::new())..);
         let others = others
             .take_while(|(name, _)| name.0 == database)
             .take(COMPARED_MAX);
         let twins = others.filter(|(_, states)| {
-            states
-                .last()
-                .and_then(|(_, state)| state.known())
+            let last = states.iter().rfind(|(_, state)| *state != State::Unknown);
+            last.and_then(|(_, state)| state.known())
                 .is_some_and(is_twin)
         });
         let names = Vec::from_iter(twins.map(|(name, _)| name).take(TWINS_MAX + 1));
@@ -304,13 +323,16 @@ impl History {
     }
 }
 
-/// Omits the primary key that MySQL generates.
 fn column_names(definition: &Definition) -> BTreeSet<String> {
-    let names = definition
-        .columns
-        .iter()
-        .map(|column| fold_case(&column.name));
-    names.filter(|name| name != "my_row_id").collect()
+    folded_names(definition.columns.iter().map(|column| &*column.name))
+}
+
+/// Omits the primary key that MySQL generates.
+fn folded_names<'a>(names: impl Iterator<Item = &'a str>) -> BTreeSet<String> {
+    names
+        .map(fold_case)
+        .filter(|name| name != "my_row_id")
+        .collect()
 }
 
 fn dropped_column(mut clause: Cursor<'_>) -> Option<&str> {

@@ -447,12 +447,14 @@ impl History {
         let mut renames = std::mem::take(&mut self.renames);
         renames.lineage.extend(&shown.renames.lineage);
         for (name, columns) in shown.tables() {
-            if let Some(((from, earlier), columns)) =
-                self.last_definition(name, u64::MAX).zip(columns)
-                && self.changed_at(name) <= began
-            {
+            let Some(columns) = columns.filter(|_| self.changed_at(name) <= began) else {
+                continue;
+            };
+            if let Some((from, earlier)) = self.last_definition(name, u64::MAX) {
                 let vanished = renames.infer(from, name, earlier, &columns);
                 renames.note_vanished(began + 1, name, from, &vanished);
+            } else {
+                renames.note_unlogged_table(began + 1, name, &columns, self);
             }
         }
         self.renames = renames;

@@ -272,6 +272,52 @@ fn hidden_column_under_a_visible_name_stops_delivery(name: &str, metadata: &str)
 }
 
 #[test]
+fn unlogged_expression_or_table_name_reveals_nothing() {
+    let options = ["--binlog-row-metadata=FULL"];
+    let stage = Stage::start(
+        "unlogged-origins",
+        1,
+        Versions::all(Version::V8_4),
+        &options,
+    );
+    let (address, receiver) = listen(VecDeque::new());
+    let received = || receiver.lock().expect("no panic").accepted.clone();
+    let node = stage.node();
+    let unlogged = |ddl| stage.run(&["SET sql_log_bin = 0", ddl, "SET sql_log_bin = 1"]);
+    stage.run(&[
+        "CREATE DATABASE shop",
+        "CREATE TABLE shop.users (id INT PRIMARY KEY, ssn VARCHAR(50), note VARCHAR(50))",
+        "CREATE TABLE shop.cards (id INT PRIMARY KEY, pan VARCHAR(50))",
+        "INSERT INTO shop.users VALUES (1, 'hidden-1', NULL)",
+    ]);
+    run(&stage, "schema snapshot");
+    let rule = "--exclude-columns shop.users.ssn";
+    run(
+        &stage,
+        &format!("sinks add s --url http://{address}/ --tables shop.*,!shop.cards {rule}"),
+    );
+
+    // The table map keeps its types, and no row is written before the snapshot.
+    unlogged("ALTER TABLE shop.users DROP note, ADD login VARCHAR(50) AS (LOWER(ssn))");
+    let snapshot = format!("changes --snapshot --until latest --tables shop.users {rule}");
+    node.refuses(&words(&snapshot), "computes shop.users.login");
+    stage.run(&["INSERT INTO shop.users (id, ssn) VALUES (12345, 'hidden-2')"]);
+    wait::until("the row arrives", || {
+        received().contains(r#""id":12345"#).then_some(())
+    });
+    let rows = run(&stage, &snapshot);
+    assert!(
+        rows.contains(r#""id":12345"#) && !rows.contains("hidden-"),
+        "{rows}"
+    );
+
+    unlogged("RENAME TABLE shop.cards TO shop.wallet");
+    stage.run(&["INSERT INTO shop.wallet VALUES (1, 'hidden-3')"]);
+    node.wait_output(&["sinks", "show", "s"], "may have the rows of shop.cards");
+    assert!(!received().contains("hidden-"), "{}", received());
+}
+
+#[test]
 fn hidden_column_under_a_visible_name_stops_delivery_with_full_metadata() {
     hidden_column_under_a_visible_name_stops_delivery("vanished-full", "FULL");
 }

@@ -46,14 +46,8 @@ impl Snapshot {
                 if !tables.scope.wants(&name) {
                     return self.next_table(lines, out);
                 }
-                if let Err(error) = tables.scope.check_table(&name) {
-                    return self.failures.add(failure(error));
-                }
-                if let Err(error) = tables.scope.check_vanished(&name, &layout.all_columns) {
-                    return self.failures.add(failure(error));
-                }
                 let number = Scn(lines.transaction.scn).number();
-                if let Err(error) = tables.check_read_key(&layout.table, schema, number) {
+                if let Err(error) = tables.check_layout(&layout, schema, number) {
                     return self.failures.add(failure(error));
                 }
                 let selected = tables.prepare_read(layout.table.clone(), schema, number);

@@ -24,6 +24,11 @@ pub enum ReadError {
     #[error("{}", .0.text)]
     Row(Unreadable),
     #[error(
+        "the query server computes {column}, perhaps from a hidden column, and the schema history does not \
+         have it. Run `kingbus schema snapshot` if the source has it too, or exclude it"
+    )]
+    UnknownComputed { column: String },
+    #[error(
         "this stream excludes {database}.{table}. Include it, or cancel the request with `kingbus \
          consumers snapshot NAME --cancel`"
     )]

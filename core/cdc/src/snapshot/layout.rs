@@ -17,8 +17,9 @@ use super::{Chunk, Rows, Select, Target};
 use crate::described_column::described_column;
 use crate::snapshot::error::{KEY_BYTES_MAX, ReadError};
 
-/// The place of `COLUMN_KEY` in the description of a column.
+/// The places of `COLUMN_KEY` and `EXTRA` in the description of a column.
 const COLUMN_KEY_AT: usize = 5;
+const EXTRA_AT: usize = 7;
 
 /// The selected columns of a table.
 #[derive(Debug)]
@@ -31,7 +32,9 @@ pub struct Layout {
     pub(super) key_order: u32,
     pub(super) rows_estimated: u64,
     /// Includes the excluded ones.
-    pub(super) all_columns: Vec<Column>,
+    pub(crate) all_columns: Vec<Column>,
+    /// The names of those that are generated, or have an expression as their default.
+    pub(crate) computed: Vec<String>,
     /// Empty if there is none, or if a column of it is excluded.
     key: Vec<KeyPart>,
     /// The statement up to and including the conditions of the job's range.
@@ -149,7 +152,12 @@ impl Layout {
                 part.is_descending
             )
         });
+        let computed = described.iter().filter(|row| {
+            row.get(EXTRA_AT)
+                .is_some_and(|extra| extra.contains("GENERATED"))
+        });
         Ok(Layout {
+            computed: computed.map(|row| row[0].clone()).collect(),
             key_order: crc32c(order.collect::<String>().as_bytes()),
             rows_estimated: status
                 .first()

@@ -18,7 +18,6 @@ use super::rows::{PendingRows, is_rows};
 use super::unlogged::Unlogged;
 use super::warnings::{TableWarning, Warnings};
 use super::xa::Xa;
-use crate::column_rules::ColumnsFrom;
 use crate::error::DecodeError;
 use crate::event::Event;
 use crate::line::{Lines, Op, Transaction};
@@ -180,14 +179,9 @@ impl Decoder {
         scope.follow_schema(&self.schema, number);
         let starts_table = snapshot.described_table().is_some();
         if let Some((name, columns)) = snapshot.described_table() {
-            scope.follow_columns(
-                name,
-                columns,
-                ColumnsFrom::QueryServer,
-                &self.schema,
-                number,
-            );
-            self.tables.request_defaults(name, &mut self.schema, number);
+            scope.follow_columns(name, columns, &self.schema, number);
+            self.tables
+                .request_definition(name, &mut self.schema, number);
             if self.schema.has_deferred() {
                 return;
             }
@@ -421,7 +415,7 @@ impl Decoder {
                 body,
             };
             self.schema.check_table_map(number, map, |definition| {
-                Table::parse(body, self.flavor).is_ok_and(|table| !table.fits(definition))
+                Table::parse(body, self.flavor).is_ok_and(|table| !table.is_defined_by(definition))
             });
         }
         if let Some(name) = self

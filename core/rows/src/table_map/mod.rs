@@ -13,7 +13,7 @@ use std::borrow::Cow;
 use kingbus_base::reader::Reader;
 use kingbus_binlog::Flavor;
 use kingbus_schema::charset::Charset;
-use kingbus_schema::{Definition, Encoding};
+use kingbus_schema::{Definition, Encoding, fold_case};
 
 use self::consistency::{geometry_type, is_consistent};
 use super::text::put_text;
@@ -337,6 +337,16 @@ impl Table {
         let extra = self.columns.len().checked_sub(definition.columns.len());
         extra.is_some_and(|extra| extra <= self.hash_columns().min(definition.unique_keys()))
             && pairs.all(|(column, defined)| is_consistent(column, defined, has_signs, self.flavor))
+    }
+
+    /// Whether a definition [fits](Self::fits), and has the column names that the table map has, if any.
+    pub fn is_defined_by(&self, definition: &Definition) -> bool {
+        let mut pairs = self.columns.iter().zip(&definition.columns);
+        self.fits(definition)
+            && (self.known != MetadataLevel::Names
+                || pairs.all(|(own, defined)| {
+                    *own.name == *defined.name || fold_case(&own.name) == fold_case(&defined.name)
+                }))
     }
 
     /// Fills in missing metadata from a definition, provided that it is consistent with the table

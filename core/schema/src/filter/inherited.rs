@@ -328,6 +328,28 @@ mod tests {
     }
 
     #[test]
+    fn exclusion_follows_an_unlogged_rename() {
+        for is_written in [false, true] {
+            let mut history = tracked(&[("cards", "id INT, pan TEXT"), ("orders", "id INT")]);
+            if is_written {
+                history.reject(12, &name("x"));
+            }
+            read(
+                &mut history,
+                20,
+                &[
+                    ("x", "id INT, pan TEXT"),
+                    ("orders", "id INT"),
+                    ("y", "n INT"),
+                ],
+            );
+            let rules = selection("!d.cards", "", &history, if is_written { 12 } else { 21 });
+            let excluded = ["x", "orders", "y"].map(|table| rules.excluded_relative(&name(table)));
+            assert_eq!(excluded, [Some(name("cards")), None, None]);
+        }
+    }
+
+    #[test]
     fn new_table_hides_a_column_with_a_later_name_of_a_hidden_one() {
         let history =
             history_after("ALTER TABLE cards CHANGE pan digits TEXT; CREATE TABLE x (digits TEXT)");

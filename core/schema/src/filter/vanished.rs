@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{InvalidPattern, Selection, exact_name};
+use super::{InvalidPattern, Selection, Treatment, exact_name};
 use crate::provenance::{Fact, Vanishing};
 use crate::{History, Name, Renames};
 
@@ -50,6 +50,28 @@ impl Renames {
             }
         }
         last
+    }
+}
+
+impl Selection {
+    /// Returns the treatment that a vanished column had. The rules of the new columns do not count, because if it
+    /// has become one of those, it has not replaced another.
+    pub fn treatment_of_vanished(&self, table: &Name, column: &str) -> &Treatment {
+        let former = self.renames.former_names(table, u64::MAX);
+        let mut strictest = &Treatment::Include;
+        for name in former.of_column(column) {
+            let own = former
+                .tables
+                .iter()
+                .map(|table| self.treatment_by_name(table, &name));
+            let namesakes = self
+                .namesake_rules(table)
+                .filter(|rule| rule.column.matches(&name));
+            strictest = own
+                .chain(namesakes.map(|rule| &rule.treatment))
+                .fold(strictest, Ord::max);
+        }
+        strictest
     }
 }
 
