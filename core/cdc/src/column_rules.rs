@@ -216,8 +216,8 @@ impl Scope {
         })
     }
 
-    /// Returns one of a query server's computed columns that may show a hidden value, because the history does
-    /// not have its expression.
+    /// Returns one of a query server's computed columns that may show a hidden value, because the history
+    /// does not have its expression.
     pub(crate) fn unknown_computed<'a>(
         &self,
         name: &Name,
@@ -298,8 +298,8 @@ impl Scope {
             && self.may_exclude_columns(name)
         {
             let vanished = self.seen.renames.infer(number, name, earlier, &columns);
-            // The history has its own record of what the source has lost. A query server may go on without the
-            // column, so a confirmation lasts until the table's next definition.
+            // The history has its own record of what the source has lost. A query server may go on without
+            // the column, so a confirmation lasts until the table's next definition.
             self.seen
                 .renames
                 .note_vanished(since, name, since, &vanished);

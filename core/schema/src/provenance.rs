@@ -288,7 +288,7 @@ impl History {
         found
     }
 
-    /// Returns the [namesakes](Self::namesakes) all of whose columns a new table has, or several and no others.
+    /// Returns the namesakes all of whose columns a new table has, or several and no others.
     fn namesakes_like(&self, table: &Name, columns: &[&str]) -> Vec<&Name> {
         let columns = folded_names(columns.iter().copied());
         let similar = self.namesakes(table).into_iter().filter(|(_, other)| {

@@ -198,9 +198,15 @@ fn renamed_column_is_hidden_or_its_rows_are_withheld() {
                 .pop()
                 .expect("a line")
         };
-        assert_eq!(last(2, store.history()), "insert {id:1}");
-        assert_eq!(last(2, None), "unreadable");
         let is_logged = rename.starts_with("ALTER");
+        let mut history = store.history().expect("a history");
+        if !is_logged {
+            assert_eq!(last(2, Some(history.clone())), "unreadable");
+            let confirmed = std::sync::Arc::make_mut(&mut history).confirm_vanished("d.t.old");
+            confirmed.expect("it has existed");
+        }
+        assert_eq!(last(2, Some(history)), "insert {id:1}");
+        assert_eq!(last(2, None), "unreadable");
         assert_eq!(
             last(0, None),
             if is_logged {

@@ -54,8 +54,8 @@ impl Renames {
 }
 
 impl Selection {
-    /// Returns the treatment that a vanished column had. The rules of the new columns do not count, because if it
-    /// has become one of those, it has not replaced another.
+    /// Returns the treatment that a vanished column had. The rules of the new columns do not count, because
+    /// if it has become one of those, it has not replaced another.
     pub fn treatment_of_vanished(&self, table: &Name, column: &str) -> &Treatment {
         let former = self.renames.former_names(table, u64::MAX);
         let mut strictest = &Treatment::Include;
@@ -77,7 +77,7 @@ impl Selection {
 
 impl History {
     /// Takes an operator's word that the columns which match these patterns have not vanished into a visible
-    /// one. Returns their names. A column that only a query server is missing needs a pattern without wildcards.
+    /// one. Returns their names. Wildcards match only what the source is known to have lost.
     pub fn confirm_vanished(&mut self, patterns: &str) -> Result<Vec<String>, InvalidPattern> {
         let selection = Selection::default().without_columns(patterns)?;
         if selection.columns.is_empty() {

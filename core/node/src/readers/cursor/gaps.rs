@@ -131,8 +131,8 @@ impl Cursor {
         }
         let text = format!(
             "The source has transactions that are not in its binlog, and this client may be missing them. \
-             Resume by GTID, or run FLUSH BINARY LOGS on the source and then reload this client. kingbus could \
-             not get '{}'",
+             Resume by GTID, or run FLUSH BINARY LOGS on the source and then reload this client. kingbus \
+             could not get '{}'",
             missing()
         );
         self.ended = true;
