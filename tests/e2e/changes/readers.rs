@@ -188,7 +188,9 @@ fn masked_and_unlisted_columns_stay_hidden_in_every_response_after_renames() {
         "ALTER TABLE d.u CHANGE m_json open_json JSON",
         "ALTER TABLE d.keyed CHANGE m_id id CHAR(6)",
     ]);
-    let refused = get("/v1/changes?snapshot=true&tables=d.u&until=latest").body;
+    let request = "GET /v1/changes?snapshot=true&tables=d.u&until=latest";
+    let aborted = http::request_raw(node.admin(), request, &["Authorization: Bearer own"], "");
+    let refused = String::from_utf8(aborted.expect("a response")).expect("text");
     assert!(refused.contains("has disappeared"), "{refused}");
     node.succeeds(&["schema", "snapshot", "--reveal", "d.u.*,d.keyed.m_id"]);
     let renamed = last_row("/v1/changes?snapshot=true&tables=d.u&until=latest");

@@ -157,7 +157,7 @@ fn move_that_later_ddl_hides_reveals_nothing() {
     });
     assert!(!lines.contains("hidden-"), "{lines}");
     assert!(lines.contains("name-harmless"), "{lines}");
-    assert_eq!(lines.matches("can no longer confirm").count(), 6, "{lines}");
+    assert_eq!(lines.matches(r#""op":"unreadable""#).count(), 6, "{lines}");
 }
 
 #[test]
