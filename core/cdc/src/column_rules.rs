@@ -128,6 +128,18 @@ impl Scope {
             .then(|| TableError::relative_of_excluded(name, &excluded))
     }
 
+    /// Returns the selections whose exclusions follow data to other names.
+    pub(crate) fn hiding_selections(&self) -> impl Iterator<Item = &Selection> {
+        let follows_filter = self.is_sink || self.filter.has_column_rules();
+        let both = [
+            follows_filter.then_some(&self.filter),
+            (!self.is_sink).then_some(&self.privileges),
+        ];
+        both.into_iter()
+            .flatten()
+            .filter(|one| one.has_exclusions())
+    }
+
     fn has_rules_for(&self, (database, table): &Name) -> bool {
         self.filter.may_exclude_columns(database, table)
             || self.privileges.may_exclude_columns(database, table)

@@ -262,8 +262,8 @@ impl Tables {
                     needs_definition = lacks_precision
                         || self.needs_defaults(fitting)
                         || table.known < MetadataLevel::History
-                        // Only the definition shows that a column is computed from a hidden one.
-                        || self.scope.may_exclude_columns(name)
+                        // Only a read shows where unlogged DDL has taken hidden data.
+                        || self.scope.hiding_selections().next().is_some()
                             && !definition.is_some_and(|known| table.is_defined_by(known));
                     if table.known == MetadataLevel::Names {
                         self.scope
@@ -372,6 +372,14 @@ impl Tables {
         let name = (layout.table().database.clone(), layout.table().name.clone());
         self.scope.check_table(&name)?;
         self.scope.check_vanished(&name, &layout.all_columns)?;
+        let is_unknown = schema
+            .history()
+            .is_some_and(|known| known.has_never_listed(&name));
+        if is_unknown && (self.scope.hiding_selections()).any(|one| !one.names_table(&name)) {
+            return Err(ReadError::UnknownTable {
+                table: format!("{}.{}", name.0, name.1),
+            });
+        }
         let definition = definition_after(schema, &name, number);
         if let Some(column) = self.scope.unknown_computed(&name, layout, definition) {
             return Err(ReadError::UnknownComputed {

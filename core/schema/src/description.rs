@@ -80,6 +80,7 @@ impl History {
                     self.renames
                         .since(table, Fact::DroppedColumn(column))
                         .is_some()
+                        || self.renames.has_vanished(table, column)
                 };
                 !former.tables.iter().any(was_dropped)
                     && !former.renamed_columns().any(|(old, _)| old == column)

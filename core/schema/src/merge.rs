@@ -58,6 +58,7 @@ impl History {
             &snapshot.tables,
         );
         self.merge_databases(&shown, began);
+        self.infer_table_renames(snapshot, &shown, began);
         self.infer_renames(&shown, began);
         self.infer_moves(&shown, began);
         self.note_first_definitions(&snapshot.listed, began);

@@ -15,8 +15,8 @@ use super::{
     is_system_database,
 };
 
-/// Limit on the tables that one `CREATE TABLE ... SELECT` is taken to copy.
-const ORIGINALS_MAX: usize = 64;
+/// Limit on the tables that a new one is taken to copy.
+pub(crate) const ORIGINALS_MAX: usize = 64;
 
 /// More tables with the same columns are shards or periods rather than copies, and a column of more tables
 /// says nothing about where its values are from.
@@ -171,8 +171,11 @@ impl Renames {
             let mut originals = history.twins(table, columns);
             originals.extend(history.namesakes_like(table, columns));
             for original in originals {
-                self.lineage
-                    .add(created, table, Origin::Copy(original.clone()));
+                self.lineage.add(
+                    created.saturating_sub(1),
+                    table,
+                    Origin::Copy(original.clone()),
+                );
             }
         }
     }
@@ -200,8 +203,13 @@ impl Renames {
 }
 
 impl History {
+    /// Whether a table is known not to exist, and never to have existed.
+    pub fn has_never_listed(&self, table: &Name) -> bool {
+        self.knows_all_of(&table.0) && self.is_new_name(table)
+    }
+
     pub(crate) fn note_unlogged_table(&mut self, number: u64, table: &Name) {
-        if self.knows_all_of(&table.0) && self.is_new_name(table) {
+        if self.has_never_listed(table) {
             self.renames.note(number, table, Fact::Created);
         }
     }
@@ -323,7 +331,7 @@ impl History {
     }
 }
 
-fn column_names(definition: &Definition) -> BTreeSet<String> {
+pub(crate) fn column_names(definition: &Definition) -> BTreeSet<String> {
     folded_names(definition.columns.iter().map(|column| &*column.name))
 }
 

@@ -351,6 +351,10 @@ impl Renames {
             .map(|((_, rename), number)| (rename, *number))
     }
 
+    pub(crate) fn add_table(&mut self, number: u64, table: &Name, old: &Name) {
+        self.add(number, table, Rename::Table { old: old.clone() });
+    }
+
     fn add_column(&mut self, number: u64, table: &Name, old: &str, new: &str) {
         let old = fold_case(old);
         let new = fold_case(new);
@@ -455,6 +459,7 @@ impl History {
                 renames.note_vanished(began + 1, name, from, &vanished);
             } else {
                 renames.note_unlogged_table(began + 1, name, &columns, self);
+                self.infer_from_former_tables(&mut renames, name, &columns, began);
             }
         }
         self.renames = renames;

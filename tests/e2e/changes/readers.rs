@@ -192,14 +192,17 @@ fn masked_and_unlisted_columns_stay_hidden_in_every_response_after_renames() {
     let aborted = http::request_raw(node.admin(), request, &["Authorization: Bearer own"], "");
     let refused = String::from_utf8(aborted.expect("a response")).expect("text");
     assert!(refused.contains("has disappeared"), "{refused}");
-    node.succeeds(&["schema", "snapshot", "--reveal", "d.u.*,d.keyed.m_id"]);
+    let token = stage.scratch.path().join("token");
+    let token_file = token.to_str().expect("a path");
+    fs::write(&token, "all").expect("written");
+    let reveal = "--reveal=d.u.*,d.keyed.m_id";
+    node.succeeds(&["schema", "snapshot", reveal, "--token-file", token_file]);
     let renamed = last_row("/v1/changes?snapshot=true&tables=d.u&until=latest");
     assert_eq!(renamed["open_json"], logged["m_json"]);
-    let token = stage.scratch.path().join("token");
     fs::write(&token, "own").expect("written");
     let command = "changes --snapshot --tables d.keyed --until latest --token-file";
     let mut arguments: Vec<_> = command.split(' ').collect();
-    arguments.push(token.to_str().expect("a path"));
+    arguments.push(token_file);
     node.refuses(&arguments, "is masked");
 }
 

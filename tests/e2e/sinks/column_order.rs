@@ -235,7 +235,7 @@ fn hidden_column_under_a_visible_name_stops_delivery(name: &str, metadata: &str)
         "CREATE DATABASE shop",
         "CREATE TABLE shop.users (id INT PRIMARY KEY, name VARCHAR(50), ssn VARCHAR(50))",
     ]);
-    let rule = "--exclude-columns shop.*.ssn";
+    let rule = "--exclude-columns shop.users.ssn";
     run(
         &stage,
         &format!("sinks add s --url http://{address}/ {rule}"),
@@ -244,7 +244,7 @@ fn hidden_column_under_a_visible_name_stops_delivery(name: &str, metadata: &str)
     wait_delivered(node, "s");
     stage.run(&[
         "SET sql_log_bin = 0",
-        "ALTER TABLE shop.users DROP name, RENAME COLUMN ssn TO name, ADD note VARCHAR(50)",
+        "ALTER TABLE shop.users DROP name, RENAME COLUMN ssn TO name",
         "SET sql_log_bin = 1",
         "UPDATE shop.users SET id = 2",
     ]);
@@ -261,10 +261,11 @@ fn hidden_column_under_a_visible_name_stops_delivery(name: &str, metadata: &str)
     );
     assert!(!received().contains("hidden-"), "{}", received());
 
+    node.refuses(&words("sinks set s --unset exclude-columns"), "--reveal");
     run(&stage, &format!("sinks set s {rule},shop.users.name"));
     run(&stage, &advice.replace('\'', ""));
     run(&stage, "sinks set s --on-stale skipped=resnapshot");
-    stage.run(&["INSERT INTO shop.users VALUES (12345, 'hidden-3', NULL)"]);
+    stage.run(&["INSERT INTO shop.users VALUES (12345, 'hidden-3')"]);
     wait::until("the row arrives", || {
         received().contains(r#""id":12345"#).then_some(())
     });
@@ -311,9 +312,25 @@ fn unlogged_expression_or_table_name_reveals_nothing() {
         "{rows}"
     );
 
-    unlogged("RENAME TABLE shop.cards TO shop.wallet");
+    unlogged("ALTER TABLE shop.cards RENAME TO shop.wallet, RENAME COLUMN pan TO digits");
+    let snapshot = format!("changes --snapshot --until latest --tables shop.wal* {rule}");
+    node.refuses(&words(&snapshot), "without DDL in the binlog");
     stage.run(&["INSERT INTO shop.wallet VALUES (1, 'hidden-3')"]);
     node.wait_output(&["sinks", "show", "s"], "may have the rows of shop.cards");
+    run(
+        &stage,
+        "sinks set s --tables shop.*,!shop.cards,!shop.wallet",
+    );
+    run(&stage, "sinks resume s");
+
+    unlogged("ALTER TABLE shop.users DROP login, RENAME TO shop.people, RENAME COLUMN ssn TO tax");
+    stage.run(&["INSERT INTO shop.people VALUES (54321, 'hidden-4')"]);
+    node.wait_output(&["sinks", "show", "s"], "--reveal 'shop.users.ssn'");
+    run(&stage, "schema snapshot --reveal shop.users.ssn");
+    run(&stage, "sinks resume s");
+    wait::until("the row arrives", || {
+        received().contains(r#""id":54321"#).then_some(())
+    });
     assert!(!received().contains("hidden-"), "{}", received());
 }
 

@@ -29,6 +29,11 @@ pub enum ReadError {
     )]
     UnknownComputed { column: String },
     #[error(
+        "{table} was created or renamed without DDL in the binlog, so it may have hidden data. Run `kingbus \
+         schema snapshot` if the source has it too. Otherwise add '!{table}**' to the tables"
+    )]
+    UnknownTable { table: String },
+    #[error(
         "this stream excludes {database}.{table}. Include it, or cancel the request with `kingbus \
          consumers snapshot NAME --cancel`"
     )]

@@ -216,7 +216,7 @@ impl Selection {
     }
 
     /// Whether an inclusion without wildcards asks for this table.
-    pub(super) fn names_table(&self, (database, table): &Name) -> bool {
+    pub fn names_table(&self, (database, table): &Name) -> bool {
         let names = |one: &TablePattern| one.literal().is_some() && one.matches(database, table);
         self.included.iter().any(names)
     }

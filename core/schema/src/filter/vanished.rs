@@ -41,6 +41,10 @@ impl Renames {
         found
     }
 
+    pub(crate) fn has_vanished(&self, table: &Name, column: &str) -> bool {
+        self.last_vanishings(table).contains_key(column)
+    }
+
     fn last_vanishings(&self, table: &Name) -> BTreeMap<&str, (u64, Vanishing)> {
         let mut last = BTreeMap::new();
         for (origin, number) in self.lineage.of(table, u64::MAX) {
@@ -106,8 +110,8 @@ impl History {
             }
             if matching.is_empty() {
                 return Err(InvalidPattern(format!(
-                    "no column that matches {}.{} has disappeared. Check the spelling, and give its name \
-                     without wildcards",
+                    "no column that matches {}.{} awaits a confirmation. Check the spelling. If only the \
+                     query server is missing it, give its name without wildcards",
                     rule.table.text(),
                     rule.column.filled("*")
                 )));
@@ -183,6 +187,18 @@ mod tests {
             ddl(&mut history, 12, &format!("ALTER TABLE t {change}"));
             read(&mut history, 20, &[("t", columns)]);
             assert!(vanished(&history, "t").is_empty(), "{change}");
+        }
+    }
+
+    #[test]
+    fn vanished_column_is_no_typo() {
+        let mut history = tracked(&[("t", "id INT, ssn TEXT")]);
+        read(&mut history, 20, &[("t", "id INT")]);
+        for _ in 0..2 {
+            assert!(!history.never_had(&name("t"), Some("ssn")));
+            history
+                .confirm_vanished("d.t.ssn")
+                .expect("it can be repeated");
         }
     }
 

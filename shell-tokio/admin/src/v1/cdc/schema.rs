@@ -95,8 +95,8 @@ pub(crate) async fn read(
         if let Some(patterns) = reveal {
             let columns = this.tracker.confirm_vanished(&node, &patterns).await?;
             return Ok(format!(
-                "Confirmed that no visible column has the values of {}. If a sink has stopped at that, run \
-                 `kingbus sinks resume`.\n",
+                "Recorded your confirmation for {}. If a sink has stopped, run `kingbus sinks resume \
+                 NAME`.\n",
                 columns.join(", ")
             ));
         }
