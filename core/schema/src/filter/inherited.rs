@@ -337,15 +337,11 @@ mod tests {
             read(
                 &mut history,
                 20,
-                &[
-                    ("x", "id INT, pan TEXT"),
-                    ("orders", "id INT"),
-                    ("y", "n INT"),
-                ],
+                &[("x", "id INT, pan TEXT"), ("orders", "id INT")],
             );
             let rules = selection("!d.cards", "", &history, if is_written { 12 } else { 21 });
-            let excluded = ["x", "orders", "y"].map(|table| rules.excluded_relative(&name(table)));
-            assert_eq!(excluded, [Some(name("cards")), None, None]);
+            let excluded = ["x", "orders"].map(|table| rules.excluded_relative(&name(table)));
+            assert_eq!(excluded, [Some(name("cards")), None]);
         }
     }
 

@@ -285,11 +285,20 @@ fn history_with_child(table: &str) -> Arc<History> {
         row(&["GRANT ALL PRIVILEGES ON *.* TO a"]),
     ]);
     let mut read = kingbus_schema::Snapshot::new(access.expect("valid"), Scope::All);
-    let ddl = format!(
-        "CREATE TABLE {table} (id INT KEY, v TEXT, FOREIGN KEY (id) REFERENCES p (id) ON DELETE CASCADE)"
-    );
-    for reply in [&[][..], &["d", "utf8mb4"], &["d", table], &[table, &ddl]] {
-        read.take(row(reply)).expect("accepted");
+    let listed = TABLES.map(|name| vec!["d".to_owned(), name.to_owned()]);
+    for reply in [row(&[]), row(&["d", "utf8mb4"]), Ok(listed.into())] {
+        read.take(reply).expect("accepted");
+    }
+    for name in TABLES.into_iter().rev() {
+        let rest = match name {
+            KEYLESS => "",
+            _ if name == table => {
+                ", PRIMARY KEY (id), FOREIGN KEY (id) REFERENCES p (id) ON DELETE CASCADE"
+            }
+            _ => ", PRIMARY KEY (id)",
+        };
+        let ddl = format!("CREATE TABLE `{name}` (id INT, v TEXT{rest})");
+        read.take(row(&[name, &ddl])).expect("accepted");
     }
     let mut history = History::default();
     history.until = 100;
