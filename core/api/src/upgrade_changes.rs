@@ -21,7 +21,7 @@ pub const GENERAL: &[&str] = &[
      or copied from an excluded one, until its --tables name that table.",
     "A new sink with unsafe settings is refused. A running one raises an alert, as do column rules without \
      binlog_row_metadata = FULL. Such rules wait for the source to confirm the order of columns, and stop \
-     where it no longer can. They also stop if a hidden column disappears by unlogged DDL.",
+     where it no longer can. They also stop if unlogged DDL may have renamed a hidden column.",
     "`undo` needs --ignore other-server on any server but the source, and --ignore reruns to print a script \
      for a table without a key. `streams add` refuses the name of a deleted stream.",
     "`changes --consumer` needs --save if its output is a pipe. A stream of only rows stops at a \

@@ -1,5 +1,6 @@
 //! Combines the column rules of a request and a token, and keeps them in step with renames.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use kingbus_api::schema::TableDescription;
@@ -217,14 +218,18 @@ impl Scope {
             treatments.any(|shown| shown.identifies_rows() && shown < hidden)
         };
         let vanished = self.seen.renames.vanished_columns(name);
-        let Some((table, column)) = vanished.into_iter().find(is_exposed) else {
+        let patterns =
+            BTreeSet::from_iter(vanished.into_iter().filter(is_exposed).map(|(_, column)| {
+                // A token must not learn the name of a column that is excluded for it.
+                let is_named = *self.privileges.treatment(name, &column) != Treatment::Exclude;
+                column_pattern(name, is_named.then_some(&column))
+            }));
+        if patterns.is_empty() {
             return Ok(());
-        };
-        // A token must not learn the name of a column that is excluded for it.
-        let is_named = *self.privileges.treatment(name, &column) != Treatment::Exclude;
+        }
         Err(TableError::HiddenColumnVanished {
             table: format!("{}.{}", name.0, name.1),
-            pattern: column_pattern(&table, is_named.then_some(&column)),
+            pattern: Vec::from_iter(patterns).join(","),
         })
     }
 

@@ -64,8 +64,9 @@ pub enum TableError {
     )]
     HiddenColumnMissing { database: String, table: String },
     #[error(
-        "a hidden column of {table} has disappeared without DDL in the binlog, so another column may have \
-         its values now. If one has, hide that too. Then run `kingbus schema snapshot --reveal '{pattern}'`"
+        "DDL that bypassed the binlog may have given the values of a hidden column of {table} to another \
+         column. If it has, hide that one from every sink and token. Then run `kingbus schema snapshot \
+         --reveal '{pattern}'`"
     )]
     HiddenColumnVanished { table: String, pattern: String },
     #[error(

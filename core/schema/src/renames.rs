@@ -98,7 +98,8 @@ impl Renames {
     }
 
     /// Records the renames that the binlog may lack, given a table's earlier definition and its present
-    /// columns. Returns those that have vanished, each of which may have become any that has appeared.
+    /// columns. One that has vanished may have become any that has appeared. Returns those, and the ones
+    /// whose position a new column has taken, as after `RENAME COLUMN ssn TO old, ADD ssn`.
     pub fn infer(
         &mut self,
         number: u64,
@@ -127,7 +128,25 @@ impl Renames {
             let (column, input) = (vanished.clone(), appeared.clone());
             self.lineage.add(0, table, Origin::Input { column, input });
         }
-        vanished
+        let is_new = |at: usize| {
+            present
+                .get(at)
+                .is_some_and(|name| !old.contains(&fold_case(name)))
+        };
+        let (mut doubtful, mut gone) = (vanished, 0);
+        for (at, column) in earlier.columns.iter().enumerate() {
+            let name = fold_case(&column.name);
+            let is_displaced = [at, at - gone].into_iter().any(is_new)
+                && [at, at - gone]
+                    .iter()
+                    .all(|at| present.get(*at).is_none_or(|own| fold_case(own) != name));
+            if !new.contains(&name) {
+                gone += 1;
+            } else if is_displaced && !renamed.contains(&name) {
+                doubtful.push(name);
+            }
+        }
+        doubtful
     }
 
     /// Records that unlogged DDL has moved a table's columns at some time before transaction `number`.

@@ -1,55 +1,61 @@
-//! Infers the renames of tables that the binlog does not have. A table that has vanished may have become any
-//! that has appeared since the last read, whatever its columns are now.
+//! Infers the renames of tables that the binlog does not have. A table that has vanished is taken to have
+//! become the most similar of those that have appeared since the last read.
 
-use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::history::State;
 use super::lineage::Origin;
 use super::provenance::{Fact, ORIGINALS_MAX, column_names};
-use super::{Definition, History, Name, Renames, Snapshot};
+use super::{Definition, History, Name, Renames, Scope, Snapshot, fold_case};
+
+/// Limit on the pairs of tables that one read compares, other than those with the same name.
+const PAIRS_MAX: usize = 1_000_000;
+
+/// A table that may be a vanished one under a new name.
+struct Arrival<'a> {
+    name: &'a Name,
+    /// Not after its first row.
+    number: u64,
+    definition: Option<&'a Definition>,
+    columns: BTreeSet<String>,
+    /// Whether it had other columns under this name. It must then have just those of the vanished table.
+    is_replaced: bool,
+}
 
 impl History {
     /// Compares the tables with a read that began after transaction `began`.
     pub(crate) fn infer_table_renames(&mut self, snapshot: &Snapshot, shown: &History, began: u64) {
-        if self.awaits_first_read {
-            return;
-        }
         let vanished = self.vanished_tables(snapshot, began);
-        if vanished.is_empty() {
+        if vanished.is_empty() || self.awaits_first_read {
             return;
         }
-        for name in &snapshot.listed {
-            let columns = shown.now(name).known().map(column_names);
-            let (number, originals) = if let Some(number) = self.appeared_at(name, began) {
-                (number, likely_originals(name, columns.as_ref(), &vanished))
-            } else if let Some((from, earlier)) = self.last_definition(name, u64::MAX)
-                && columns
-                    .as_ref()
-                    .is_some_and(|own| *own != column_names(earlier))
-            {
-                // A table with just these columns has replaced it.
-                let twins = vanished
-                    .iter()
-                    .filter(|(_, own)| Some(own) == columns.as_ref());
-                let number = (from + 1).max(self.unchanged_from(name)).min(began + 1);
-                (
-                    number,
-                    Vec::from_iter(twins.map(|(old, _)| old).take(ORIGINALS_MAX)),
-                )
-            } else {
-                continue;
-            };
-            for old in originals {
-                self.renames.add_table(number, name, old);
+        // A full read follows, and shows the others.
+        let is_partial = matches!(snapshot.scope, Scope::Urgent(_));
+        let arrivals = snapshot
+            .listed
+            .iter()
+            .filter_map(|name| self.arrival(name, shown, began));
+        let arrivals =
+            Vec::from_iter(arrivals.filter(|one| !is_partial || one.definition.is_some()));
+        let mut by_name = BTreeMap::<&str, Vec<&Arrival<'_>>>::new();
+        for arrival in &arrivals {
+            by_name.entry(&arrival.name.1).or_default().push(arrival);
+        }
+        let mut renames = self.renames.clone();
+        for (old, earlier) in &vanished {
+            let namesakes = by_name.get(&*old.1).into_iter().flatten().copied();
+            let others = arrivals.iter().take(PAIRS_MAX / vanished.len());
+            for new in most_similar(old, earlier, namesakes.take(ORIGINALS_MAX).chain(others)) {
+                renames.add_table(new.number, new.name, old);
                 // A snapshot of its rows may start before the next transaction.
-                let copy = Origin::Copy(old.clone());
-                self.renames.lineage.add(number.min(began), name, copy);
+                let copy = Origin::Copy((*old).clone());
+                renames.lineage.add(new.number.min(began), new.name, copy);
+            }
+            if !is_partial {
+                renames.note(began + 1, old, Fact::Dropped);
             }
         }
-        for (name, _) in &vanished {
-            self.renames.note(began + 1, name, Fact::Dropped);
-        }
+        self.renames = renames;
     }
 
     /// Compares the first known columns of a table with those that it had under a former name.
@@ -69,8 +75,8 @@ impl History {
         }
     }
 
-    /// Returns the tables that a read should have listed, each with its last columns.
-    fn vanished_tables(&self, snapshot: &Snapshot, began: u64) -> Vec<(Name, BTreeSet<String>)> {
+    /// Returns the tables that a read should have listed, each with its last definition.
+    fn vanished_tables(&self, snapshot: &Snapshot, began: u64) -> Vec<(&Name, &Definition)> {
         let listed = BTreeSet::from_iter(snapshot.listed.iter().map(|name| self.key(name)));
         let sees_all = snapshot.access.sees_all();
         let unlisted = self.names().filter(|name| {
@@ -81,16 +87,33 @@ impl History {
         let vanished = unlisted.filter_map(|name| {
             let (from, definition) = self.last_definition(name, u64::MAX)?;
             let is_news = self.renames.since(name, Fact::Dropped) <= Some(from);
-            is_news.then(|| (name.clone(), column_names(definition)))
+            is_news.then_some((name, definition))
         });
         vanished.collect()
     }
 
-    /// Returns a transaction that is not after the first row of a listed table, if no DDL explains the table.
+    fn arrival<'a>(&self, name: &'a Name, shown: &'a History, began: u64) -> Option<Arrival<'a>> {
+        let definition = shown.at(name, u64::MAX).0;
+        let columns = definition.map(column_names).unwrap_or_default();
+        let earlier = self.last_definition(name, u64::MAX);
+        let number = match earlier {
+            None => self.appeared_at(name, began)?,
+            Some((_, earlier)) if definition.is_none() || column_names(earlier) == columns => {
+                return None;
+            }
+            Some((from, _)) => (from + 1).max(self.unchanged_from(name)).min(began + 1),
+        };
+        Some(Arrival {
+            name,
+            number,
+            definition,
+            columns,
+            is_replaced: earlier.is_some(),
+        })
+    }
+
+    /// Returns when a table without a definition has appeared, unless an earlier read has listed it.
     fn appeared_at(&self, name: &Name, began: u64) -> Option<u64> {
-        if self.last_definition(name, u64::MAX).is_some() {
-            return None;
-        }
         match self.tables.get(&self.key(name)).and_then(|all| all.last()) {
             None => Some(began + 1),
             Some((from, State::Absent)) => (*from <= began + 1).then_some(began + 1),
@@ -105,24 +128,40 @@ impl History {
     }
 }
 
-/// Returns the vanished tables that have the same columns as a new one, or else all, the most similar first.
-fn likely_originals<'a>(
-    name: &Name,
-    columns: Option<&BTreeSet<String>>,
-    vanished: &'a [(Name, BTreeSet<String>)],
-) -> Vec<&'a Name> {
-    let mut originals = Vec::from_iter(vanished.iter().filter(|(_, own)| Some(own) == columns));
-    if originals.is_empty() {
-        originals.extend(vanished);
+/// Returns the arrivals that are most like a vanished table, and the unknown ones that may be.
+fn most_similar<'a>(
+    old: &Name,
+    earlier: &Definition,
+    arrivals: impl Iterator<Item = &'a Arrival<'a>>,
+) -> Vec<&'a Arrival<'a>> {
+    let columns = column_names(earlier);
+    let key = earlier.key_names().unwrap_or_default();
+    let is_value =
+        |name: &String| key.len() == columns.len() || !key.contains(name) && name != "id";
+    let mut unknown = Vec::new();
+    let mut ranked = BTreeMap::<_, Vec<_>>::new();
+    for new in arrivals.filter(|new| !new.is_replaced || new.columns == columns) {
+        let is_near = new.name.0 == old.0 || new.name.1 == old.1;
+        let Some(present) = new.definition else {
+            unknown.extend(is_near.then_some(new));
+            continue;
+        };
+        let names = columns
+            .intersection(&new.columns)
+            .filter(|name| is_value(name))
+            .count();
+        let places = (earlier.columns.iter().zip(&present.columns))
+            .filter(|(a, b)| a.column_type == b.column_type && is_value(&fold_case(&a.name)))
+            .count();
+        if names > 0 || new.columns == columns || is_near && places > 0 {
+            ranked
+                .entry((names, places, is_near))
+                .or_default()
+                .push(new);
+        }
     }
-    if originals.len() > ORIGINALS_MAX {
-        originals.sort_by_cached_key(|(old, own)| {
-            let shared = columns.map_or(0, |columns| own.intersection(columns).count());
-            (Reverse(shared), old.1 != name.1, old.0 != name.0)
-        });
-        originals.truncate(ORIGINALS_MAX);
-    }
-    originals.into_iter().map(|(old, _)| old).collect()
+    let best = ranked.pop_last().into_iter().flat_map(|(_, best)| best);
+    best.chain(unknown).take(ORIGINALS_MAX).collect()
 }
 
 #[cfg(test)]
@@ -173,6 +212,26 @@ mod tests {
         assert_eq!(
             rules.excluded_relative(&name("orders")),
             Some(name("cards"))
+        );
+    }
+
+    #[test]
+    fn vanished_table_becomes_only_the_most_similar_one() {
+        let mut history = tracked(&[
+            ("users", "id INT, name TEXT, ssn TEXT"),
+            ("cards", "id INT, pan CHAR(9)"),
+        ]);
+        let tables = [
+            ("people", "id INT, name TEXT, ssn TEXT, n INT"),
+            ("shops", "id INT, name TEXT"),
+            ("notes", "id INT, at DATE"),
+        ];
+        read(&mut history, 20, &tables);
+        let mut rules: Selection = "!d.users,!d.cards".parse().expect("valid");
+        rules.follow_renames(history.renames(), 21);
+        assert_eq!(
+            tables.map(|(table, _)| rules.permits("d", table)),
+            [false, true, true]
         );
     }
 

@@ -106,7 +106,7 @@ pub struct WantedTables {
 #[derive(Deserialize, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct SchemaSnapshot {
-    /// Hidden columns that have disappeared by unlogged DDL, and whose tables may be delivered again.
+    /// Hidden columns that unlogged DDL has changed, and whose tables may be delivered again.
     pub reveal: Option<String>,
 }
 

@@ -191,7 +191,7 @@ fn masked_and_unlisted_columns_stay_hidden_in_every_response_after_renames() {
     let request = "GET /v1/changes?snapshot=true&tables=d.u&until=latest";
     let aborted = http::request_raw(node.admin(), request, &["Authorization: Bearer own"], "");
     let refused = String::from_utf8(aborted.expect("a response")).expect("text");
-    assert!(refused.contains("has disappeared"), "{refused}");
+    assert!(refused.contains("bypassed the binlog"), "{refused}");
     let token = stage.scratch.path().join("token");
     let token_file = token.to_str().expect("a path");
     fs::write(&token, "all").expect("written");

@@ -325,12 +325,16 @@ fn unlogged_expression_or_table_name_reveals_nothing() {
 
     unlogged("ALTER TABLE shop.users DROP login, RENAME TO shop.people, RENAME COLUMN ssn TO tax");
     stage.run(&["INSERT INTO shop.people VALUES (54321, 'hidden-4')"]);
-    node.wait_output(&["sinks", "show", "s"], "--reveal 'shop.users.ssn'");
-    run(&stage, "schema snapshot --reveal shop.users.ssn");
+    node.wait_output(&["sinks", "show", "s"], "--reveal 'shop.people.ssn'");
+    run(&stage, "schema snapshot --reveal shop.people.ssn");
     run(&stage, "sinks resume s");
     wait::until("the row arrives", || {
         received().contains(r#""id":54321"#).then_some(())
     });
+
+    unlogged("ALTER TABLE shop.people RENAME COLUMN tax TO tax_old, ADD tax VARCHAR(50)");
+    stage.run(&["UPDATE shop.people SET id = 2 WHERE id = 1"]);
+    node.wait_output(&["sinks", "show", "s"], "--reveal 'shop.people.tax'");
     assert!(!received().contains("hidden-"), "{}", received());
 }
 

@@ -2,7 +2,9 @@
 //! confirms that nothing is revealed.
 //!
 //! `DROP name, RENAME COLUMN ssn TO name` leaves the same columns as `DROP ssn`, so the values may be under
-//! any name now. Both events are [facts](crate::provenance) with their transaction, and the later one counts.
+//! any name now. A column whose position a new one has taken counts as vanished too.
+//!
+//! Both events are [facts](crate::provenance) with their transaction, and the later one counts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -89,19 +91,19 @@ impl History {
                 "name a column, such as shop.users.email".into(),
             ));
         }
-        let tables = self.tables.keys();
-        let vanished =
-            BTreeSet::from_iter(tables.flat_map(|name| self.renames.vanished_columns(name)));
+        let vanished = Vec::from_iter(self.tables.keys().flat_map(|present| {
+            let found = self.renames.vanished_columns(present).into_iter();
+            found.map(move |(name, column)| (present, name, column))
+        }));
         let mut confirmed = BTreeSet::new();
         for rule in &selection.columns {
             let tables = rule.table.caseless();
-            let mut matching = Vec::from_iter(
-                (vanished.iter())
-                    .filter(|(name, column)| {
-                        tables.matches(&name.0, &name.1) && rule.column.matches(column)
-                    })
-                    .cloned(),
-            );
+            let matching = vanished.iter().filter(|(present, name, column)| {
+                let is_meant = |name: &Name| tables.matches(&name.0, &name.1);
+                (is_meant(present) || is_meant(name)) && rule.column.matches(column)
+            });
+            let mut matching =
+                Vec::from_iter(matching.map(|(_, name, column)| (name.clone(), column.clone())));
             if matching.is_empty()
                 && let Some((name, column)) = rule.table.literal().zip(rule.column.literal())
                 && !self.never_had(&name, Some(column))
@@ -187,6 +189,22 @@ mod tests {
             ddl(&mut history, 12, &format!("ALTER TABLE t {change}"));
             read(&mut history, 20, &[("t", columns)]);
             assert!(vanished(&history, "t").is_empty(), "{change}");
+        }
+    }
+
+    #[test]
+    fn column_is_in_doubt_if_a_new_one_takes_its_position() {
+        for (columns, expected) in [
+            ("id INT, a INT, old INT, b INT, ssn INT", &["ssn"][..]),
+            ("id INT, a INT, old INT, ssn INT, b INT", &["ssn"]),
+            ("id INT, old INT, b INT, ssn INT", &["a", "ssn"]),
+            ("id INT, a INT, ssn INT, b INT, added INT", &[]),
+            ("id INT, renamed INT, ssn INT, b INT", &["a"]),
+            ("id INT, ssn INT, added INT, b INT", &["a"]),
+        ] {
+            let mut history = tracked(&[("t", "id INT, a INT, ssn INT, b INT")]);
+            read(&mut history, 20, &[("t", columns)]);
+            assert_eq!(vanished(&history, "t"), expected, "{columns}");
         }
     }
 

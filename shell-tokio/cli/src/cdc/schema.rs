@@ -22,8 +22,8 @@ pub(crate) enum SchemaCommand {
     Snapshot {
         #[command(flatten)]
         node: NodeArgs,
-        /// Confirm that no visible column has the values of these hidden ones, which have disappeared without
-        /// DDL in the binlog
+        /// Confirm that no visible column has the values of these hidden ones, which unlogged DDL has
+        /// changed. It applies to all sinks and tokens
         #[arg(long, value_name = "PATTERNS")]
         reveal: Option<String>,
     },
