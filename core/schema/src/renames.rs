@@ -10,6 +10,7 @@ use std::ops::RangeInclusive;
 use kingbus_base::shared::{self, SharedMap};
 use serde::{Deserialize, Serialize};
 
+use super::column_order::displaced_columns;
 use super::cursor::Cursor;
 use super::filter::shadow;
 use super::history::State;
@@ -99,7 +100,7 @@ impl Renames {
 
     /// Records the renames that the binlog may lack, given a table's earlier definition and its present
     /// columns. One that has vanished may have become any that has appeared. Returns those, and the ones
-    /// whose position a new column has taken, as after `RENAME COLUMN ssn TO old, ADD ssn`.
+    /// whose position another has taken.
     pub fn infer(
         &mut self,
         number: u64,
@@ -128,25 +129,9 @@ impl Renames {
             let (column, input) = (vanished.clone(), appeared.clone());
             self.lineage.add(0, table, Origin::Input { column, input });
         }
-        let is_new = |at: usize| {
-            present
-                .get(at)
-                .is_some_and(|name| !old.contains(&fold_case(name)))
-        };
-        let (mut doubtful, mut gone) = (vanished, 0);
-        for (at, column) in earlier.columns.iter().enumerate() {
-            let name = fold_case(&column.name);
-            let is_displaced = [at, at - gone].into_iter().any(is_new)
-                && [at, at - gone]
-                    .iter()
-                    .all(|at| present.get(*at).is_none_or(|own| fold_case(own) != name));
-            if !new.contains(&name) {
-                gone += 1;
-            } else if is_displaced && !renamed.contains(&name) {
-                doubtful.push(name);
-            }
-        }
-        doubtful
+        let displaced = displaced_columns(earlier, present).into_iter();
+        let unexplained = displaced.filter(|name| !renamed.contains(name));
+        vanished.into_iter().chain(unexplained).collect()
     }
 
     /// Records that unlogged DDL has moved a table's columns at some time before transaction `number`.

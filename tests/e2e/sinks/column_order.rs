@@ -46,6 +46,10 @@ fn moved_column_never_reveals_a_hidden_one(name: &str, version: Version) {
     ]);
     insert(4);
     let node = stage.node();
+    // An exchange of their names would look the same.
+    node.wait_output(&["sinks", "show", "s"], "--reveal 'shop.users.ssn'");
+    run(&stage, "schema snapshot --reveal shop.users.ssn");
+    run(&stage, "sinks resume s");
     node.wait_output(&["sinks", "show", "s"], "has moved columns of shop.users");
     insert(5);
     run(&stage, "sinks skip s");
@@ -93,6 +97,7 @@ fn slow_move_is_found_while_no_stream_reads_and_outlasts_later_ddl() {
         (table.find("ssn")? < table.find("name")?).then_some(())
     });
     stage.run(&["ALTER TABLE shop.users MODIFY ssn VARCHAR(50) AFTER name"]);
+    run(&stage, "schema snapshot --reveal shop.users.ssn");
     run(&stage, "sinks resume s");
     node.wait_output(&["sinks", "show", "s"], "has moved columns of shop.users");
     run(&stage, "sinks set s --on-stale skipped=resnapshot");
@@ -207,7 +212,7 @@ fn removed_history_forgets_no_move() {
         "SET sql_log_bin = 1",
         "INSERT INTO shop.users (id, name, ssn) VALUES (1, 'name-1', 'hidden-1')",
     ]);
-    node.wait_output(&["sinks", "show", "s"], "has moved columns of shop.users");
+    node.wait_output(&["sinks", "show", "s"], "DDL that bypassed the binlog");
     stage.run(&[
         "SET sql_log_bin = 0",
         "ALTER TABLE shop.users MODIFY ssn VARCHAR(50) AFTER name",

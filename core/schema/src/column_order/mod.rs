@@ -359,6 +359,29 @@ fn column_names(definition: &Definition) -> Vec<String> {
     columns.map(|column| fold_case(&column.name)).collect()
 }
 
+/// Returns the columns that still exist, but whose position another one has taken. That is also the result of
+/// `RENAME COLUMN ssn TO old, ADD ssn`, and of an exchange of names.
+pub(crate) fn displaced_columns(earlier: &Definition, present: &[&str]) -> Vec<String> {
+    let old = column_names(earlier);
+    let new = Vec::from_iter(present.iter().map(|name| fold_case(name)));
+    let [old_names, new_names] = [&old, &new].map(BTreeSet::from_iter);
+    let kept = old
+        .iter()
+        .enumerate()
+        .filter(|(_, name)| new_names.contains(name));
+    let reordered = new.iter().filter(|name| old_names.contains(name));
+    let mut displaced = Vec::new();
+    for (rank, ((at, name), successor)) in kept.zip(reordered).enumerate() {
+        // The missing columns before it were either renamed or dropped.
+        let holders = [at, rank].map(|at| new.get(at));
+        let has_new_holder = holders.iter().flatten().any(|one| !old_names.contains(one));
+        if successor != name || has_new_holder && !holders.contains(&Some(name)) {
+            displaced.push(name.clone());
+        }
+    }
+    displaced
+}
+
 /// Judges the rows from before unlogged DDL. A column that is gone may have been moved first.
 fn order_after(earlier: &Definition, present: &Definition) -> ColumnOrder {
     let positions = BTreeMap::from_iter(column_names(present).into_iter().zip(0_usize..));

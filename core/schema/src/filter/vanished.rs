@@ -2,7 +2,7 @@
 //! confirms that nothing is revealed.
 //!
 //! `DROP name, RENAME COLUMN ssn TO name` leaves the same columns as `DROP ssn`, so the values may be under
-//! any name now. A column whose position a new one has taken counts as vanished too.
+//! any name now. A column whose position another has taken counts as vanished too.
 //!
 //! Both events are [facts](crate::provenance) with their transaction, and the later one counts.
 
@@ -193,11 +193,12 @@ mod tests {
     }
 
     #[test]
-    fn column_is_in_doubt_if_a_new_one_takes_its_position() {
+    fn column_is_in_doubt_if_another_takes_its_position() {
         for (columns, expected) in [
-            ("id INT, a INT, old INT, b INT, ssn INT", &["ssn"][..]),
+            ("id INT, a INT, old INT, b INT, ssn INT", &["b", "ssn"][..]),
             ("id INT, a INT, old INT, ssn INT, b INT", &["ssn"]),
-            ("id INT, old INT, b INT, ssn INT", &["a", "ssn"]),
+            ("id INT, old INT, b INT, ssn INT", &["a", "b", "ssn"]),
+            ("id INT, a INT, b INT, ssn INT", &["b", "ssn"]),
             ("id INT, a INT, ssn INT, b INT, added INT", &[]),
             ("id INT, renamed INT, ssn INT, b INT", &["a"]),
             ("id INT, ssn INT, added INT, b INT", &["a"]),
