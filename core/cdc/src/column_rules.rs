@@ -233,28 +233,19 @@ impl Scope {
         })
     }
 
-    /// Returns one of a query server's computed columns that may show a hidden value, because the history
-    /// does not have its expression.
-    pub(crate) fn unknown_computed<'a>(
+    /// Returns the databases in which unlogged DDL could replace a table with a hidden one that `fits` its rows.
+    pub(crate) fn lookalike_databases(
         &self,
         name: &Name,
-        layout: &'a Layout,
-        definition: Option<&Definition>,
-    ) -> Option<&'a String> {
-        if self.seen.lacks_history || !self.may_exclude_columns(name) {
-            return None;
-        }
-        let columns = layout.all_columns.iter();
-        let strictest = columns
-            .map(|column| self.treatment(name, &column.name))
-            .max()?;
-        layout.computed.iter().find(|column| {
-            let mut known = definition.into_iter().flat_map(|known| &known.columns);
-            let shown = self.treatment(name, column);
-            shown.identifies_rows()
-                && shown < strictest
-                && !known.any(|other| fold_case(&other.name) == fold_case(column))
-        })
+        schema: &SchemaFollower,
+        fits: impl Fn(&Definition) -> bool,
+    ) -> BTreeSet<String> {
+        let Some(history) = schema.history() else {
+            return BTreeSet::new();
+        };
+        self.hiding_selections()
+            .flat_map(|one| one.lookalike_databases(name, history, &fits))
+            .collect()
     }
 
     /// Applies the rules as of transaction `number`.
@@ -292,6 +283,19 @@ impl Scope {
         self.apply_renames(number);
     }
 
+    /// Takes note of a table on the query server, where unlogged DDL may have computed one column from another.
+    pub(crate) fn follow_layout(
+        &mut self,
+        name: &Name,
+        layout: &Layout,
+        schema: &SchemaFollower,
+        number: u64,
+    ) {
+        self.seen.renames.note_expressions(name, &layout.ddl);
+        self.apply_renames(number);
+        self.follow_columns(name, &layout.all_columns, schema, number);
+    }
+
     /// Takes note of a table's columns in a table map or on the query server. After unlogged DDL, their
     /// names differ from the history's.
     pub(crate) fn follow_columns(
@@ -302,21 +306,22 @@ impl Scope {
         number: u64,
     ) {
         let columns: Vec<_> = columns.iter().map(|column| &*column.name).collect();
-        if let Some(history) = schema.history().filter(|_| self.has_exclusions()) {
-            self.seen
-                .renames
-                .note_unlogged_table(number, name, &columns, history);
-            self.apply_renames(number);
+        let Some(history) = schema.history().filter(|_| self.has_exclusions()) else {
+            return;
+        };
+        let earlier = history.last_definition(name, number);
+        let renames = &mut self.seen.renames;
+        renames.note_unlogged_table(number, name, &columns, history);
+        if let Some((_, earlier)) = earlier {
+            renames.note_replacement(number, name, (earlier, &columns), history);
         }
-        let earlier = schema
-            .history()
-            .and_then(|history| history.last_definition(name, number));
+        self.apply_renames(number);
         if let Some((since, earlier)) = earlier
             && self.may_exclude_columns(name)
         {
             let vanished = self.seen.renames.infer(number, name, earlier, &columns);
-            // The history has its own record of what the source has lost. A query server may go on without
-            // the column, so a confirmation lasts until the table's next definition.
+            // The history has its own record of what the source has lost. A query server may continue
+            // without the column, so a confirmation lasts until the table's next definition.
             self.seen
                 .renames
                 .note_vanished(since, name, since, &vanished);
@@ -333,6 +338,10 @@ impl Scope {
         if !self.is_sink {
             self.privileges.follow_renames(&self.seen.renames, number);
         }
+    }
+
+    pub(crate) fn has_column_rules(&self) -> bool {
+        self.filter.has_column_rules() || self.privileges.has_column_rules()
     }
 
     fn has_exclusions(&self) -> bool {

@@ -51,11 +51,10 @@ pub enum TableError {
     )]
     OrderLost { database: String, table: String },
     #[error(
-        "the binlog has no column names for {database}.{table}, and the source has not confirmed their \
-         order, which column rules depend on. Check that the source is up, and that kingbus's account has \
-         REFERENCES on the table"
+        "the source has not confirmed the definition of {database}.{table}, which exclusions and masks depend \
+         on. Check that the source is up, and that kingbus's account has REFERENCES on the table"
     )]
-    OrderUnchecked { database: String, table: String },
+    Unchecked { database: String, table: String },
     #[error("all columns of {database}.{table} are excluded; exclude the table instead")]
     AllExcluded { database: String, table: String },
     #[error(

@@ -1,7 +1,7 @@
 //! Caches a stream's table maps, completed from the schema history and reduced to the tables and
 //! columns that it delivers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use kingbus_base::budget::Reservation;
@@ -11,7 +11,8 @@ use kingbus_rows::image::Cell;
 use kingbus_rows::table_map::{self, Column, MetadataLevel, Table};
 use kingbus_schema::filter::shadow;
 use kingbus_schema::{
-    Cascade, ColumnOrder, Ddl, Definition, Name, SchemaFollower, Selection, Statement, fold_case,
+    Cascade, ColumnOrder, Ddl, Definition, Name, OrderCheck, SchemaFollower, Selection, Statement,
+    fold_case,
 };
 
 use crate::StreamOptions;
@@ -243,7 +244,7 @@ impl Tables {
         if let Some(name) = &name {
             self.parsed += 1;
             let (definition, mut expires) = schema.at(name, number);
-            let mut needs_definition = false;
+            let (mut needs_definition, mut databases) = (false, BTreeSet::new());
             let table = Table::parse(body, flavor)
                 .map_err(TableError::Map)
                 .and_then(|mut table| {
@@ -258,6 +259,10 @@ impl Tables {
                     }
                     let fitting =
                         definition.filter(|known| self.style.is_compatible && table.fits(known));
+                    if self.checks_column_order {
+                        let fits = |other: &Definition| table.is_defined_by(other);
+                        databases = self.scope.lookalike_databases(name, schema, fits);
+                    }
                     definition.inspect(|definition| table.complete(definition));
                     needs_definition = lacks_precision
                         || self.needs_defaults(fitting)
@@ -284,7 +289,8 @@ impl Tables {
                     Ok(selected)
                 });
             let table = table.and_then(|table| {
-                let checked = self.check_order(&table.logged, name, id, number, schema);
+                let checked =
+                    self.check_order(&table.logged, name, (id, number), databases, schema);
                 checked.inspect_err(|_| expires = number).map(|()| table)
             });
             if needs_definition {
@@ -315,30 +321,33 @@ impl Tables {
         Ok(name)
     }
 
-    /// Fails if column rules would rely on names from the history that the source has not confirmed.
+    /// Fails if rules would rely on a definition that the source has not confirmed. `databases` have the
+    /// table's lookalikes.
     fn check_order(
         &self,
         logged: &Table,
         name: &Name,
-        id: u64,
-        number: u64,
+        (id, number): (u64, u64),
+        databases: BTreeSet<String>,
         schema: &mut SchemaFollower,
     ) -> Result<(), TableError> {
-        if !self.checks_column_order
-            || logged.known != MetadataLevel::History
-            || !self.scope.may_exclude_columns(name)
-        {
+        if !self.checks_column_order || schema.history().is_none() {
             return Ok(());
         }
+        let has_rules = self.scope.may_exclude_columns(name);
+        if !has_rules && databases.is_empty() {
+            return Ok(());
+        }
+        let needs_order = has_rules && logged.known == MetadataLevel::History;
+        let check = OrderCheck::new(name, number, needs_order, databases);
         let (database, table) = name.clone();
-        match schema.orders.judge(name, id, number) {
-            ColumnOrder::Confirmed => Ok(()),
-            ColumnOrder::Moved => Err(TableError::ColumnsMoved { database, table }),
-            ColumnOrder::Lost if self.scope.may_expose(name, logged) => {
+        match schema.orders.judge(check, id) {
+            ColumnOrder::Moved if needs_order => Err(TableError::ColumnsMoved { database, table }),
+            ColumnOrder::Lost if needs_order && self.scope.may_expose(name, logged) => {
                 Err(TableError::OrderLost { database, table })
             }
-            ColumnOrder::Lost => Ok(()),
-            ColumnOrder::Unchecked => Err(TableError::OrderUnchecked { database, table }),
+            ColumnOrder::Confirmed | ColumnOrder::Moved | ColumnOrder::Lost => Ok(()),
+            ColumnOrder::Unchecked => Err(TableError::Unchecked { database, table }),
         }
     }
 
@@ -352,8 +361,25 @@ impl Tables {
     }
 
     /// Asks for the definition of a table whose snapshot starts after transaction `number`, if its schemas
-    /// or column rules need that.
-    pub(crate) fn request_definition(&self, name: &Name, schema: &mut SchemaFollower, number: u64) {
+    /// or column rules need that. A table with lookalikes also needs a check.
+    pub(crate) fn request_definition(
+        &self,
+        name: &Name,
+        layout: &Layout,
+        schema: &mut SchemaFollower,
+        number: u64,
+    ) {
+        if self.checks_column_order {
+            let columns = layout.all_columns.iter().map(|column| &column.name);
+            let fits = |other: &Definition| {
+                columns
+                    .clone()
+                    .eq(other.columns.iter().map(|one| &one.name))
+            };
+            let databases = self.scope.lookalike_databases(name, schema, fits);
+            let check = OrderCheck::new(name, number, false, databases);
+            schema.orders.relist(check);
+        }
         let definition = definition_after(schema, name, number);
         if self.needs_defaults(definition)
             || definition.is_none() && self.scope.may_exclude_columns(name)
@@ -378,12 +404,6 @@ impl Tables {
         if is_unknown && (self.scope.hiding_selections()).any(|one| !one.names_table(&name)) {
             return Err(ReadError::UnknownTable {
                 table: format!("{}.{}", name.0, name.1),
-            });
-        }
-        let definition = definition_after(schema, &name, number);
-        if let Some(column) = self.scope.unknown_computed(&name, layout, definition) {
-            return Err(ReadError::UnknownComputed {
-                column: format!("{}.{}.{column}", name.0, name.1),
             });
         }
         self.check_read_key(layout.table(), schema, number)

@@ -95,10 +95,11 @@ impl Access {
         })
     }
 
-    /// Whether the account has a table privilege on this whole database, granted by its name.
+    /// Whether the account sees all tables, or has a table privilege on this whole database by its name.
     pub(crate) fn sees_all_of(&self, database: &str) -> bool {
-        self.objects()
-            .any(|(name, is_whole)| is_whole && name.replace("\\_", "_") == database)
+        let is_granted =
+            |(name, is_whole): (&str, bool)| is_whole && name.replace("\\_", "_") == database;
+        self.sees_all() || self.objects().any(is_granted)
     }
 
     /// Returns the databases in which the account has a table privilege; `*` stands for all.

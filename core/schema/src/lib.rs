@@ -54,6 +54,7 @@ pub mod target;
 mod tests;
 pub mod tool_tables;
 mod tracker;
+mod unlogged_copies;
 mod unlogged_tables;
 mod wait;
 mod widening;

@@ -8,7 +8,7 @@ use kingbus_base::sql::Token;
 use serde::{Deserialize, Serialize};
 
 use super::cursor::Cursor;
-use super::{Ddl, DdlKind, Name, fold_case};
+use super::{Author, Ddl, DdlKind, Name, Renames, Statement, fold_case};
 
 /// Beyond this, the oldest tenth is forgotten, copies first.
 pub(crate) const ORIGINS_MAX: usize = 4_000_000;
@@ -177,6 +177,20 @@ impl Lineage {
             for (key, _) in &entries[..ORIGINS_MAX / 10] {
                 self.0.remove_mut(*key);
             }
+        }
+    }
+}
+
+impl Renames {
+    /// Records the inputs of the columns in the result of `SHOW CREATE TABLE`.
+    pub fn note_expressions(&mut self, table: &Name, text: &str) {
+        let statement = Statement {
+            text: text.into(),
+            author: Author::Server,
+            ..Statement::default()
+        };
+        if let Ddl::Create { body, .. } = Ddl::parse(&statement.tokens(), &table.0) {
+            self.lineage.add_columns(0, table, body);
         }
     }
 }

@@ -87,28 +87,28 @@ impl History {
         }
         self.reject_unread_presumptions(began);
         let listed: BTreeSet<Name> = snapshot.listed.iter().map(|name| self.key(name)).collect();
-        if snapshot.access.sees_all() {
-            let unlisted = self
-                .definitions()
-                .map(|(key, _)| key)
-                .filter(|key| !listed.contains(key));
-            for key in unlisted.cloned().collect::<Vec<_>>() {
-                if self.changed_at(&key) <= began
-                    && !self.is_disproved(&key, &State::Absent, &snapshot.scope)
+        let access = &snapshot.access;
+        let unlisted = self
+            .names()
+            .filter(|key| !listed.contains(key) && access.sees_all_of(&key.0));
+        for key in unlisted.cloned().collect::<Vec<_>>() {
+            if self.changed_at(&key) <= began
+                && !self.is_disproved(&key, &State::Absent, &snapshot.scope)
+            {
+                // While it is unknown, a former child is the target of every possible cascade. A dropped
+                // table would get two states with each change of source.
+                let was_dropped = matches!(self.tables[&key][..], [.., (_, State::Absent), _]);
+                let from = if self.now(&key) == State::Unknown
+                    && (was_dropped || self.cascading.contains(&key))
                 {
-                    // While it is unknown, a former child is the target of every possible cascade. A dropped
-                    // table would get two states with each change of source.
-                    let was_dropped = matches!(self.tables[&key][..], [.., (_, State::Absent), _]);
-                    let from = if self.now(&key) == State::Unknown
-                        && (was_dropped || self.cascading.contains(&key))
-                    {
-                        self.unchanged_from(&key)
-                    } else {
-                        began + 1
-                    };
-                    self.replace(from, &key, State::Absent);
-                }
+                    self.unchanged_from(&key)
+                } else {
+                    began + 1
+                };
+                self.replace(from, &key, State::Absent);
             }
+        }
+        if access.sees_all() {
             self.is_complete = listed.iter().all(|key| self.tables.contains_key(key));
         } else if listed.iter().all(|key| self.tables.contains_key(key)) {
             for (database, _) in &snapshot.databases {
@@ -256,7 +256,7 @@ pub(crate) mod tests {
         ("d".to_owned(), table.to_owned())
     }
 
-    fn empty() -> History {
+    pub(crate) fn empty() -> History {
         snapshot::tests::read("*.*", Scope::All, &[]).empty_history(Scn(0))
     }
 

@@ -20,10 +20,10 @@ pub(crate) const ORIGINALS_MAX: usize = 64;
 
 /// More tables with the same columns are shards or periods rather than copies, and a column of more tables
 /// says nothing about where its values are from.
-const TWINS_MAX: usize = 8;
+pub(crate) const TWINS_MAX: usize = 8;
 
 /// Limit on the tables of a database that are compared with each new one.
-const COMPARED_MAX: usize = 10_000;
+pub(crate) const COMPARED_MAX: usize = 10_000;
 
 /// Limit on the facts about tables that are gone, each of which has up to two.
 const GONE_MAX: usize = 2_000;
@@ -283,7 +283,9 @@ impl History {
             let (name, states) = self.tables.get_key_value(&key)?;
             Some((name, states.last()?.1.known()?)).filter(|_| !is_system_database(database))
         };
-        let databases = self.databases.keys().take(COMPARED_MAX);
+        let (own, _) = self.key(&(database.clone(), String::new()));
+        let databases = self.databases.keys().filter(|other| **other != own);
+        let databases = databases.take(COMPARED_MAX);
         let elsewhere = databases.filter_map(|other| known(other, table));
         let mut found = Vec::from_iter(elsewhere.take(TWINS_MAX + 1));
         if found.len() > TWINS_MAX {
@@ -307,15 +309,16 @@ impl History {
     }
 
     /// Returns the other tables of a database that last had the same columns in the same order.
-    fn twins(&self, table: &Name, columns: &[&str]) -> Vec<&Name> {
-        let (database, _) = self.key(table);
+    pub(crate) fn twins(&self, table: &Name, columns: &[&str]) -> Vec<&Name> {
+        let key = self.key(table);
         let is_twin = |other: &Definition| {
             other.columns.len() == columns.len()
                 && other.columns.iter().zip(columns).all(|(a, b)| a.name == *b)
         };
-        let others = self.tables.range((database.clone(), String::new())..);
+        let others = self.tables.range((key.0.clone(), String::new())..);
         let others = others
-            .take_while(|(name, _)| name.0 == database)
+            .take_while(|(name, _)| name.0 == key.0)
+            .filter(|(name, _)| **name != key)
             .take(COMPARED_MAX);
         let twins = others.filter(|(_, states)| {
             let last = states.iter().rfind(|(_, state)| *state != State::Unknown);
@@ -335,8 +338,19 @@ pub(crate) fn column_names(definition: &Definition) -> BTreeSet<String> {
     folded_names(definition.columns.iter().map(|column| &*column.name))
 }
 
+/// Returns the columns that say what a table holds. Almost every table has an `id`.
+pub(crate) fn value_names(definition: &Definition) -> BTreeSet<String> {
+    let mut names = column_names(definition);
+    let key = definition.key_names().unwrap_or_default();
+    if key.len() < names.len() {
+        names.retain(|name| !key.contains(name));
+    }
+    names.remove("id");
+    names
+}
+
 /// Omits the primary key that MySQL generates.
-fn folded_names<'a>(names: impl Iterator<Item = &'a str>) -> BTreeSet<String> {
+pub(crate) fn folded_names<'a>(names: impl Iterator<Item = &'a str>) -> BTreeSet<String> {
     names
         .map(fold_case)
         .filter(|name| name != "my_row_id")

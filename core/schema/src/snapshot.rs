@@ -5,8 +5,9 @@ use std::fmt;
 use std::sync::Arc;
 
 use kingbus_api::refusal::Refusal;
-use kingbus_base::sql::identifier;
+use kingbus_base::sql::{identifier, string};
 
+use super::provenance::COMPARED_MAX;
 use super::{Access, History, Name};
 
 /// Limit on the text of all definitions.
@@ -39,7 +40,7 @@ pub enum Scope {
     All,
     /// A part of a full read that is stored ahead of the rest.
     Urgent(BTreeSet<Name>),
-    /// Those that the history does not know, and the named ones.
+    /// Those that the history does not know, the named ones, and any that unlogged DDL may have replaced.
     Missing(Arc<History>, BTreeSet<Name>),
 }
 
@@ -51,6 +52,8 @@ pub struct Snapshot {
     pub(crate) scope: Scope,
     step: Step,
     pub(crate) databases: Vec<(String, String)>,
+    /// Set if only the tables of these databases are listed.
+    pub(crate) only_databases: Option<BTreeSet<String>>,
     /// All tables that the account can see.
     pub(crate) listed: Vec<Name>,
     unread: Vec<Name>,
@@ -135,6 +138,7 @@ impl Snapshot {
             scope,
             step: Step::Prepare,
             databases: Vec::new(),
+            only_databases: None,
             listed: Vec::new(),
             unread: Vec::new(),
             tables: Vec::new(),
@@ -144,10 +148,14 @@ impl Snapshot {
         }
     }
 
-    /// Reads only these tables, without listing any. The result cannot be merged into a history.
+    /// Reads only these tables. One without a name stands for the list of its database's tables. The result
+    /// cannot be merged into a history.
     pub fn of_tables(access: Access, names: &BTreeSet<Name>) -> Snapshot {
+        let (lists, unread): (Vec<_>, _) =
+            names.iter().cloned().partition(|name| name.1.is_empty());
         Snapshot {
-            unread: names.iter().cloned().collect(),
+            only_databases: Some(lists.into_iter().map(|(database, _)| database).collect()),
+            unread,
             ..Snapshot::new(access, Scope::Urgent(BTreeSet::new()))
         }
     }
@@ -165,7 +173,16 @@ impl Snapshot {
         match self.step {
             Step::Prepare => vec![PREPARE.to_owned()],
             Step::Databases => vec![DATABASES.to_owned()],
-            Step::Tables => vec![TABLES.to_owned()],
+            Step::Tables => match &self.only_databases {
+                Some(databases) => {
+                    let list = Vec::from_iter(databases.iter().map(|name| string(name)));
+                    vec![format!(
+                        "{TABLES} AND table_schema IN ({})",
+                        list.join(", ")
+                    )]
+                }
+                None => vec![TABLES.to_owned()],
+            },
             Step::Definitions => self
                 .unread
                 .iter()
@@ -179,19 +196,43 @@ impl Snapshot {
     /// Takes the reply to the first statement that has none.
     pub fn take(&mut self, reply: Reply) -> Result<(), SnapshotError> {
         match self.step {
-            Step::Prepare if self.unread.is_empty() => {
-                self.step = reply.map(|_| Step::Databases)?
+            Step::Prepare => {
+                reply?;
+                self.step = match &self.only_databases {
+                    Some(databases) if databases.is_empty() => Step::Definitions,
+                    Some(_) => Step::Tables,
+                    None => Step::Databases,
+                };
             }
-            Step::Prepare => self.step = reply.map(|_| Step::Definitions)?,
             Step::Databases => (self.databases, self.step) = (pairs(reply?), Step::Tables),
             Step::Tables => {
                 (self.listed, self.step) = (pairs(reply?), Step::Definitions);
-                let wanted = self.listed.iter().filter(|name| self.scope.includes(name));
-                self.unread = wanted.cloned().collect();
+                self.unread.extend(self.wanted());
             }
             Step::Definitions => self.take_definition(reply)?,
         }
         Ok(())
+    }
+
+    /// Returns the listed tables that are in scope. If unlogged DDL has added or removed one, it may have put
+    /// another in the place of a known table, most likely in the same database.
+    fn wanted(&self) -> Vec<Name> {
+        let mut wanted = self.listed.clone();
+        match &self.scope {
+            Scope::All => {}
+            Scope::Urgent(named) => wanted.retain(|name| named.contains(name)),
+            Scope::Missing(history, named) => {
+                let changed = history.databases_with_other_tables(self, history.until);
+                let reads_all = !changed.is_empty() && wanted.len() <= COMPARED_MAX;
+                wanted.retain(|name| {
+                    reads_all
+                        || named.contains(name)
+                        || history.at(name, u64::MAX).0.is_none()
+                        || changed.contains(&history.key(name).0)
+                });
+            }
+        }
+        wanted
     }
 
     /// Skips a table that has been dropped or replaced by a view, or that cannot be opened.
@@ -218,18 +259,6 @@ impl Snapshot {
         match self.text_bytes > TEXT_BYTES_MAX {
             true => Err(SnapshotError::TooLarge),
             false => Ok(()),
-        }
-    }
-}
-
-impl Scope {
-    fn includes(&self, name: &Name) -> bool {
-        match self {
-            Scope::All => true,
-            Scope::Urgent(named) => named.contains(name),
-            Scope::Missing(history, named) => {
-                history.at(name, u64::MAX).0.is_none() || named.contains(name)
-            }
         }
     }
 }

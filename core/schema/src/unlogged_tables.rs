@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::history::State;
 use super::lineage::Origin;
-use super::provenance::{Fact, ORIGINALS_MAX, column_names};
+use super::provenance::{Fact, ORIGINALS_MAX, column_names, value_names};
 use super::{Definition, History, Name, Renames, Scope, Snapshot, fold_case};
 
 /// Limit on the pairs of tables that one read compares, other than those with the same name.
@@ -26,7 +26,10 @@ impl History {
     /// Compares the tables with a read that began after transaction `began`.
     pub(crate) fn infer_table_renames(&mut self, snapshot: &Snapshot, shown: &History, began: u64) {
         let vanished = self.vanished_tables(snapshot, began);
-        if vanished.is_empty() || self.awaits_first_read {
+        let mut renames = self.renames.clone();
+        self.infer_table_copies(&mut renames, shown, &vanished, began);
+        if vanished.is_empty() {
+            self.renames = renames;
             return;
         }
         // A full read follows, and shows the others.
@@ -41,7 +44,6 @@ impl History {
         for arrival in &arrivals {
             by_name.entry(&arrival.name.1).or_default().push(arrival);
         }
-        let mut renames = self.renames.clone();
         for (old, earlier) in &vanished {
             let namesakes = by_name.get(&*old.1).into_iter().flatten().copied();
             let others = arrivals.iter().take(PAIRS_MAX / vanished.len());
@@ -75,14 +77,33 @@ impl History {
         }
     }
 
+    /// Returns the databases in which a read that began after transaction `began` has listed other tables than
+    /// the binlog explains.
+    pub(crate) fn databases_with_other_tables(
+        &self,
+        snapshot: &Snapshot,
+        began: u64,
+    ) -> BTreeSet<String> {
+        let appeared = snapshot.listed.iter().filter(|name| {
+            let is_unlisted = !self.tables.contains_key(&self.key(name));
+            (is_unlisted || self.now(name) == State::Absent) && self.changed_at(name) <= began
+        });
+        let vanished = self.vanished_tables(snapshot, began).into_iter();
+        let names = appeared.chain(vanished.map(|(name, _)| name));
+        names.map(|name| self.key(name).0).collect()
+    }
+
     /// Returns the tables that a read should have listed, each with its last definition.
     fn vanished_tables(&self, snapshot: &Snapshot, began: u64) -> Vec<(&Name, &Definition)> {
         let listed = BTreeSet::from_iter(snapshot.listed.iter().map(|name| self.key(name)));
-        let sees_all = snapshot.access.sees_all();
-        let unlisted = self.names().filter(|name| {
+        let names: Vec<&Name> = match &snapshot.only_databases {
+            Some(databases) => (databases.iter().flat_map(|one| self.names_in(one))).collect(),
+            None => self.names().collect(),
+        };
+        let unlisted = names.into_iter().filter(|name| {
             !listed.contains(*name)
                 && self.changed_at(name) <= began
-                && (sees_all || snapshot.access.sees_all_of(&name.0))
+                && snapshot.access.sees_all_of(&name.0)
         });
         let vanished = unlisted.filter_map(|name| {
             let (from, definition) = self.last_definition(name, u64::MAX)?;
@@ -90,6 +111,13 @@ impl History {
             is_news.then_some((name, definition))
         });
         vanished.collect()
+    }
+
+    /// Returns the tables that a database has had.
+    pub(crate) fn names_in(&self, database: &str) -> impl Iterator<Item = &Name> {
+        let first = self.key(&(database.to_owned(), String::new()));
+        let names = self.tables.range(first.clone()..).map(|(name, _)| name);
+        names.take_while(move |name| name.0 == first.0)
     }
 
     fn arrival<'a>(&self, name: &'a Name, shown: &'a History, began: u64) -> Option<Arrival<'a>> {
@@ -113,7 +141,7 @@ impl History {
     }
 
     /// Returns when a table without a definition has appeared, unless an earlier read has listed it.
-    fn appeared_at(&self, name: &Name, began: u64) -> Option<u64> {
+    pub(crate) fn appeared_at(&self, name: &Name, began: u64) -> Option<u64> {
         match self.tables.get(&self.key(name)).and_then(|all| all.last()) {
             None => Some(began + 1),
             Some((from, State::Absent)) => (*from <= began + 1).then_some(began + 1),
@@ -135,9 +163,7 @@ fn most_similar<'a>(
     arrivals: impl Iterator<Item = &'a Arrival<'a>>,
 ) -> Vec<&'a Arrival<'a>> {
     let columns = column_names(earlier);
-    let key = earlier.key_names().unwrap_or_default();
-    let is_value =
-        |name: &String| key.len() == columns.len() || !key.contains(name) && name != "id";
+    let values = value_names(earlier);
     let mut unknown = Vec::new();
     let mut ranked = BTreeMap::<_, Vec<_>>::new();
     for new in arrivals.filter(|new| !new.is_replaced || new.columns == columns) {
@@ -146,12 +172,9 @@ fn most_similar<'a>(
             unknown.extend(is_near.then_some(new));
             continue;
         };
-        let names = columns
-            .intersection(&new.columns)
-            .filter(|name| is_value(name))
-            .count();
+        let names = values.intersection(&new.columns).count();
         let places = (earlier.columns.iter().zip(&present.columns))
-            .filter(|(a, b)| a.column_type == b.column_type && is_value(&fold_case(&a.name)))
+            .filter(|(a, b)| a.column_type == b.column_type && values.contains(&fold_case(&a.name)))
             .count();
         if names > 0 || new.columns == columns || is_near && places > 0 {
             ranked
@@ -169,7 +192,7 @@ mod tests {
     use kingbus_binlog::scn::Scn;
 
     use crate::Selection;
-    use crate::merge::tests::{ddl, name, read, tracked};
+    use crate::merge::tests::{ddl, empty, name, read, tracked};
 
     #[test]
     fn rules_follow_a_table_whose_columns_have_changed_too() {
@@ -218,12 +241,12 @@ mod tests {
     #[test]
     fn vanished_table_becomes_only_the_most_similar_one() {
         let mut history = tracked(&[
-            ("users", "id INT, name TEXT, ssn TEXT"),
+            ("users", "id INT, name TEXT, ssn TEXT, born DATE"),
             ("cards", "id INT, pan CHAR(9)"),
         ]);
         let tables = [
             ("people", "id INT, name TEXT, ssn TEXT, n INT"),
-            ("shops", "id INT, name TEXT"),
+            ("shops", "id INT, name TEXT, city TEXT, zip TEXT"),
             ("notes", "id INT, at DATE"),
         ];
         read(&mut history, 20, &tables);
@@ -233,6 +256,17 @@ mod tests {
             tables.map(|(table, _)| rules.permits("d", table)),
             [false, true, true]
         );
+    }
+
+    #[test]
+    fn first_read_finds_the_rename_of_a_table_from_the_stored_binlog() {
+        let mut history = empty();
+        ddl(&mut history, 1, "CREATE TABLE cards (id INT, pan TEXT)");
+        history.reject(3, &name("pay"));
+        read(&mut history, 10, &[("pay", "id INT, pan TEXT")]);
+        let mut rules: Selection = "!d.cards".parse().expect("valid");
+        rules.follow_renames(history.renames(), 3);
+        assert!(!rules.permits("d", "pay"));
     }
 
     #[test]

@@ -306,16 +306,15 @@ fn unlogged_expression_or_table_name_reveals_nothing() {
     // The table map keeps its types, and no row is written before the snapshot.
     unlogged("ALTER TABLE shop.users DROP note, ADD login VARCHAR(50) AS (LOWER(ssn))");
     let snapshot = format!("changes --snapshot --until latest --tables shop.users {rule}");
-    node.refuses(&words(&snapshot), "computes shop.users.login");
+    let rows = run(&stage, &snapshot);
+    assert!(
+        rows.contains(r#""id":1"#) && !rows.contains("hidden-"),
+        "{rows}"
+    );
     stage.run(&["INSERT INTO shop.users (id, ssn) VALUES (12345, 'hidden-2')"]);
     wait::until("the row arrives", || {
         received().contains(r#""id":12345"#).then_some(())
     });
-    let rows = run(&stage, &snapshot);
-    assert!(
-        rows.contains(r#""id":12345"#) && !rows.contains("hidden-"),
-        "{rows}"
-    );
 
     unlogged("ALTER TABLE shop.cards RENAME TO shop.wallet, RENAME COLUMN pan TO digits");
     let snapshot = format!("changes --snapshot --until latest --tables shop.wal* {rule}");

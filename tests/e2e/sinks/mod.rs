@@ -13,6 +13,7 @@ mod refusals;
 mod relay;
 mod repair;
 mod transactions;
+mod unlogged_ddl;
 pub(crate) mod webhook;
 
 use kingbus_harness::cdc::{Copy, Stage};

@@ -160,7 +160,11 @@ impl Target {
         let names = listing
             .iter()
             .filter_map(|row| Some((as_logged(row.first()?), as_logged(row.get(1)?))));
-        let mut names: Vec<Name> = names.filter(|name| self.wants(name)).collect();
+        // The snapshot fails at such a table, because it would be incomplete without it.
+        let is_displaced = |name: &Name| {
+            self.tables.wants(&name.0, &name.1) && self.scope.displaced(name).is_some()
+        };
+        let mut names = Vec::from_iter(names.filter(|name| self.wants(name) || is_displaced(name)));
         names.sort();
         names
     }

@@ -42,6 +42,9 @@ impl Snapshot {
             }
             Found::Layout(layout) => {
                 let name = (layout.table.database.clone(), layout.table.name.clone());
+                if let Some(error) = tables.scope.displaced(&name) {
+                    return self.failures.add(failure(error));
+                }
                 // It has turned out to be an excluded table under another name.
                 if !tables.scope.wants(&name) {
                     return self.next_table(lines, out);

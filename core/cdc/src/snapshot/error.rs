@@ -24,11 +24,6 @@ pub enum ReadError {
     #[error("{}", .0.text)]
     Row(Unreadable),
     #[error(
-        "the query server computes {column}, perhaps from a hidden column, and the schema history does not \
-         have it. Run `kingbus schema snapshot` if the source has it too, or exclude it"
-    )]
-    UnknownComputed { column: String },
-    #[error(
         "{table} was created or renamed without DDL in the binlog, so it may have hidden data. Run `kingbus \
          schema snapshot` if the source has it too. Otherwise add '!{table}**' to the tables"
     )]

@@ -17,9 +17,8 @@ use super::{Chunk, Rows, Select, Target};
 use crate::described_column::described_column;
 use crate::snapshot::error::{KEY_BYTES_MAX, ReadError};
 
-/// The places of `COLUMN_KEY` and `EXTRA` in the description of a column.
+/// The place of `COLUMN_KEY` in the description of a column.
 const COLUMN_KEY_AT: usize = 5;
-const EXTRA_AT: usize = 7;
 
 /// The selected columns of a table.
 #[derive(Debug)]
@@ -33,8 +32,8 @@ pub struct Layout {
     pub(super) rows_estimated: u64,
     /// Includes the excluded ones.
     pub(crate) all_columns: Vec<Column>,
-    /// The names of those that are generated, or have an expression as their default.
-    pub(crate) computed: Vec<String>,
+    /// The result of `SHOW CREATE TABLE`. It is empty unless there are column rules.
+    pub(crate) ddl: String,
     /// Empty if there is none, or if a column of it is excluded.
     key: Vec<KeyPart>,
     /// The statement up to and including the conditions of the job's range.
@@ -152,12 +151,8 @@ impl Layout {
                 part.is_descending
             )
         });
-        let computed = described.iter().filter(|row| {
-            row.get(EXTRA_AT)
-                .is_some_and(|extra| extra.contains("GENERATED"))
-        });
         Ok(Layout {
-            computed: computed.map(|row| row[0].clone()).collect(),
+            ddl: String::new(),
             key_order: crc32c(order.collect::<String>().as_bytes()),
             rows_estimated: status
                 .first()

@@ -33,7 +33,6 @@ use kingbus_api::refusal::Refusal;
 use kingbus_api::stream_position::{Job, Progress};
 use kingbus_binlog::gtid::GtidSet;
 use kingbus_binlog::scn::Scn;
-use kingbus_rows::table_map::Column;
 use kingbus_schema::{Name, SchemaFollower};
 
 pub use self::checks::Target;
@@ -280,12 +279,12 @@ impl Snapshot {
         !self.is_paused && (self.has_job_update() || reply.is_some_and(has_passed))
     }
 
-    /// Returns the columns of the table that the next [`step`](Self::step) starts, if it starts one.
-    pub(crate) fn described_table(&self) -> Option<(&Name, &[Column])> {
+    /// Returns the table that the next [`step`](Self::step) starts, if it starts one.
+    pub(crate) fn described_table(&self) -> Option<(&Name, &Layout)> {
         let Found::Layout(layout) = &self.metadata.as_ref()?.found else {
             return None;
         };
-        Some((self.current_table()?, &layout.all_columns))
+        Some((self.current_table()?, layout))
     }
 
     pub(crate) fn step(

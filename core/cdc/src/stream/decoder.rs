@@ -22,7 +22,7 @@ use crate::error::DecodeError;
 use crate::event::Event;
 use crate::line::{Lines, Op, Transaction};
 use crate::scanner::STATEMENT_BYTES_SHOWN;
-use crate::snapshot::Snapshot;
+use crate::snapshot::{Milestone, Snapshot};
 use crate::statement::statement;
 use crate::table_cache::{Mapping, Tables};
 use crate::{StreamOptions, Unreadable};
@@ -178,10 +178,10 @@ impl Decoder {
         let scope = &mut self.tables.scope;
         scope.follow_schema(&self.schema, number);
         let starts_table = snapshot.described_table().is_some();
-        if let Some((name, columns)) = snapshot.described_table() {
-            scope.follow_columns(name, columns, &self.schema, number);
+        if let Some((name, layout)) = snapshot.described_table() {
+            scope.follow_layout(name, layout, &self.schema, number);
             self.tables
-                .request_definition(name, &mut self.schema, number);
+                .request_definition(name, layout, &mut self.schema, number);
             if self.schema.has_deferred() {
                 return;
             }
@@ -189,6 +189,9 @@ impl Decoder {
         snapshot.step(&mut self.tables, &self.schema, &mut self.lines, out);
         let milestones = snapshot.take_milestones();
         self.warnings.note_milestones(&milestones);
+        if (milestones.iter()).any(|one| matches!(one, Milestone::JobStarted(_))) {
+            self.schema.orders.snapshot_started();
+        }
         let has_milestones = !milestones.is_empty();
         self.lines.record_boundary(milestones);
         if has_milestones

@@ -24,6 +24,7 @@ mod xa;
 use std::sync::Arc;
 
 use kingbus_api::refusal::Refusal;
+use kingbus_api::states::SourceState;
 use kingbus_api::status::Status;
 use kingbus_base::budget::Exhausted;
 use kingbus_binlog::event::Checksum;
@@ -187,14 +188,23 @@ impl Changes {
     }
 
     /// Says whether that definition is worth waiting for. An optional one is not, once a read has failed.
+    /// One that may show where hidden data has gone is, even while the source is paused.
     pub fn read_outlook(&self, status: &Status, has_history: bool) -> ReadOutlook {
         let has_failed = status
             .schema
             .as_ref()
             .is_some_and(|schema| schema.report.error.is_some());
+        let is_optional = self.decoder.schema.is_request_optional();
+        let hides_data = (self.decoder.tables.scope.hiding_selections().next()).is_some();
         match ReadOutlook::of(status, has_history) {
-            ReadOutlook::Pending if has_failed && self.decoder.schema.is_request_optional() => {
-                ReadOutlook::Impossible
+            ReadOutlook::Pending if has_failed && is_optional => ReadOutlook::Impossible,
+            ReadOutlook::Impossible
+                if hides_data
+                    && has_history
+                    && !is_optional
+                    && status.source.state == SourceState::Paused =>
+            {
+                ReadOutlook::Pending
             }
             outlook => outlook,
         }
@@ -212,8 +222,8 @@ impl Changes {
     /// Returns what the node has to check before the stream can apply column rules to its next rows.
     pub fn order_check(&self) -> Option<OrderCheck> {
         let (schema, scope) = (&self.decoder.schema, &self.decoder.tables.scope);
-        let has_rules = |name: &Name| scope.wants(name) && scope.may_exclude_columns(name);
-        schema.orders.check(schema.history()?, has_rules)
+        let has_rules = |name: &Name| scope.may_exclude_columns(name);
+        (schema.orders).check(schema.history()?, |name| scope.wants(name), has_rules)
     }
 
     /// Call this before [`share_history`](Self::share_history). Without it, those rows are unreadable.

@@ -1,9 +1,10 @@
-//! Checks the order of a table's columns on the source before column rules rely on it.
+//! Checks a table on the source before rules that hide data rely on its definition.
 //!
-//! A table map without names does not show that unlogged DDL has moved a column past another of its type.
-//! But any DDL gives the table a new ID, as does an eviction from the server's table cache. So rows with a
-//! new ID wait until the source has shown the columns that the history has. If more DDL comes first, that
-//! may no longer show their order.
+//! A table map does not show that unlogged DDL has computed a column from another, or has replaced the table
+//! with one that looks the same. Without names, it does not show that a column was moved either. But any DDL
+//! gives the table a new ID, as does an eviction from the server's table cache. So rows with a new ID wait
+//! until the source has shown what the history has. If more DDL comes first, that may no longer show their
+//! order.
 
 mod placements;
 #[cfg(test)]
@@ -14,6 +15,7 @@ use std::ops::RangeInclusive;
 
 use crate::history::State;
 use crate::lineage::folded;
+use crate::provenance::folded_names;
 use crate::{Definition, History, Name, Snapshot, SnapshotError, fold_case};
 
 /// A stream that has asked for more tables than this forgets the answers. The node still has them.
@@ -44,63 +46,80 @@ pub struct OrderAnswer {
     through: u64,
 }
 
-/// One stream's answers, each with the last table ID that it has confirmed.
+/// One stream's answers, each with the last table ID that it has judged.
 #[derive(Debug, Default)]
 pub struct StreamOrders {
     answers: BTreeMap<Name, (OrderAnswer, Option<u64>)>,
-    wanted: Option<(Name, u64)>,
+    wanted: Option<OrderCheck>,
     /// The last question that got no answer, which is not asked again.
-    unanswered: Option<(Name, u64)>,
+    unanswered: Option<OrderCheck>,
+    /// The databases whose tables were listed for the current snapshot.
+    relisted: BTreeSet<String>,
 }
 
 impl StreamOrders {
-    /// Judges a table map of transaction `number`. If that needs a check, the stream stops for it.
-    pub fn judge(&mut self, name: &Name, id: u64, number: u64) -> ColumnOrder {
-        match self.answers.get_mut(name) {
-            Some((_, confirmed)) if *confirmed == Some(id) => ColumnOrder::Confirmed,
-            Some((answer, confirmed)) if number <= answer.through => {
-                *confirmed = Some(id).filter(|_| answer.order == ColumnOrder::Confirmed);
+    /// Judges a table map with this ID. If that needs the check, the stream stops for it.
+    pub fn judge(&mut self, check: OrderCheck, id: u64) -> ColumnOrder {
+        match self.answers.get_mut(&check.table) {
+            Some((answer, judged))
+                if check.number <= answer.through
+                    || *judged == Some(id)
+                        && (answer.order == ColumnOrder::Confirmed || !check.needs_order) =>
+            {
+                *judged = Some(id);
                 answer.order
             }
             Some(_) | None => {
-                let question = Some((name.clone(), number));
-                if question != self.unanswered {
-                    self.wanted = question;
+                if self.unanswered.as_ref() != Some(&check) {
+                    self.wanted = Some(check);
                 }
                 ColumnOrder::Unchecked
             }
         }
     }
 
+    /// Stops the stream before a snapshot reads a table, unless the check's databases were listed for this
+    /// snapshot. An earlier list proves nothing, because DDL may have followed it without any transaction.
+    pub fn relist(&mut self, mut check: OrderCheck) {
+        if !check.databases.is_subset(&self.relisted) {
+            self.relisted.extend(check.databases.iter().cloned());
+            check.is_repeated = true;
+            self.wanted = Some(check);
+        }
+    }
+
+    pub fn snapshot_started(&mut self) {
+        self.relisted.clear();
+    }
+
     pub(crate) fn is_waiting(&self) -> bool {
         self.wanted.is_some()
     }
 
-    /// Returns the check that the stream waits for. It includes other tables for which `has_rules` holds.
+    /// Returns the check that the stream waits for. It includes other tables that the stream `wants`, if
+    /// they have rules or are likely to have lookalikes too.
     pub fn check(
         &self,
         history: &History,
+        wants: impl Fn(&Name) -> bool,
         has_rules: impl Fn(&Name) -> bool,
     ) -> Option<OrderCheck> {
-        let (table, number) = self.wanted.clone()?;
-        let others = history.likely_written(&table, number);
-        let others = others.filter(|name| has_rules(name)).take(OTHERS_MAX);
-        let others = others.cloned().collect();
-        Some(OrderCheck {
-            table,
-            number,
-            others,
-        })
+        let mut check = self.wanted.clone()?;
+        let others = history.likely_written(&check.table, check.number);
+        let lists = !check.databases.is_empty();
+        let others = others.filter(|name| wants(name) && (lists || has_rules(name)));
+        check.others = others.take(OTHERS_MAX).cloned().collect();
+        Some(check)
     }
 
     /// Ends the wait, with or without an answer.
     pub fn resolve(&mut self, answer: Option<OrderAnswer>) {
         match (self.wanted.take(), answer) {
-            (Some((name, _)), Some(answer)) => {
+            (Some(check), Some(answer)) => {
                 if self.answers.len() >= ANSWERS_MAX {
                     self.answers.clear();
                 }
-                self.answers.insert(name, (answer, None));
+                self.answers.insert(check.table, (answer, None));
             }
             (Some(question), None) => self.unanswered = Some(question),
             (None, _) => {}
@@ -120,15 +139,34 @@ impl StreamOrders {
 pub struct OrderCheck {
     table: Name,
     number: u64,
+    /// Whether the rows have no column names. Otherwise a table that the account cannot see passes.
+    needs_order: bool,
+    /// Those whose tables have to be listed, because the table has a hidden lookalike.
+    databases: BTreeSet<String>,
+    /// Whether earlier lists do not count.
+    is_repeated: bool,
     /// Tables that it will probably ask about soon.
     others: Vec<Name>,
+}
+
+impl OrderCheck {
+    pub fn new(table: &Name, number: u64, needs_order: bool, databases: BTreeSet<String>) -> Self {
+        OrderCheck {
+            table: table.clone(),
+            number,
+            needs_order,
+            databases,
+            is_repeated: false,
+            others: Vec::new(),
+        }
+    }
 }
 
 /// What a node does next for an [`OrderCheck`].
 #[derive(Debug, PartialEq, Eq)]
 pub enum OrderStep {
     Answer(OrderAnswer),
-    /// Read these tables from the source, and [compare](CheckedOrders::compare) them.
+    /// Read [these tables](Snapshot::of_tables) from the source, and [compare](CheckedOrders::compare) them.
     Read(BTreeSet<Name>),
     /// The leader is about to read the table.
     Wait,
@@ -137,6 +175,7 @@ pub enum OrderStep {
 /// What a node has checked.
 #[derive(Debug, Default)]
 pub struct CheckedOrders {
+    /// One without a name stands for the list of its database's tables.
     tables: BTreeMap<Name, Checked>,
 }
 
@@ -153,10 +192,68 @@ struct Checked {
 impl CheckedOrders {
     /// Takes the node's current history.
     pub fn step(&self, history: &History, check: &OrderCheck, has_source: bool) -> OrderStep {
-        let number = check.number;
-        if history.until < number {
+        if history.until < check.number {
             return OrderStep::Wait;
         }
+        let lists = check.databases.iter().filter(|_| has_source);
+        let lists = Vec::from_iter(lists.map(|name| (name.clone(), String::new())));
+        let is_unlisted = |key: &Name| check.is_repeated || self.through(key) < check.number;
+        let mut wanted = match self.step_for_table(history, check, has_source) {
+            OrderStep::Read(names) => names,
+            _ if lists.iter().any(is_unlisted) => BTreeSet::new(),
+            OrderStep::Answer(OrderAnswer { order, through }) => {
+                let through = (lists.iter().map(|key| self.through(key))).fold(through, u64::min);
+                return OrderStep::Answer(OrderAnswer { order, through });
+            }
+            OrderStep::Wait => return OrderStep::Wait,
+        };
+        if !lists.is_empty() {
+            let others = check.others.iter();
+            let others = others.map(|name| (history.key(name).0, String::new()));
+            wanted.extend(others.chain(lists).filter(is_unlisted));
+        }
+        OrderStep::Read(wanted)
+    }
+
+    /// Like [`step`](Self::step), after the read that it asked for. Returns `None` instead of waiting.
+    pub fn conclude(
+        &self,
+        history: &History,
+        check: &OrderCheck,
+        snapshot: &Snapshot,
+    ) -> Result<Option<OrderAnswer>, SnapshotError> {
+        let check = OrderCheck {
+            is_repeated: false,
+            ..check.clone()
+        };
+        match self.step(history, &check, true) {
+            OrderStep::Answer(answer) => Ok(Some(answer)),
+            OrderStep::Wait => Ok(None),
+            OrderStep::Read(_) if check.needs_order => {
+                let (database, table) = &check.table;
+                let remedy = snapshot.access.missing_grant();
+                Err(SnapshotError::Unavailable(format!(
+                    "cannot confirm the order of the columns of {database}.{table}{}",
+                    remedy.map_or_else(String::new, |grant| format!(". On the source: {grant}"))
+                )))
+            }
+            // DDL has overtaken the read.
+            OrderStep::Read(names)
+                if names
+                    .iter()
+                    .all(|name| snapshot.access.sees_all_of(&name.0)) =>
+            {
+                Ok(None)
+            }
+            OrderStep::Read(_) => Ok(Some(OrderAnswer {
+                order: ColumnOrder::Lost,
+                through: history.until,
+            })),
+        }
+    }
+
+    fn step_for_table(&self, history: &History, check: &OrderCheck, has_source: bool) -> OrderStep {
+        let number = check.number;
         let answer = |order, through| OrderStep::Answer(OrderAnswer { order, through });
         let own = self.tables.get(&history.key(&check.table));
         let mut confirmed = own.into_iter().flat_map(|own| &own.confirmed);
@@ -168,17 +265,19 @@ impl CheckedOrders {
         }
 
         let keys = history.later_keys(&check.table, number);
-        let moves = keys.iter().map(|key| history.renames.last_move(key));
-        if let Some(moved) = moves.max().filter(|moved| *moved > number) {
-            return answer(ColumnOrder::Moved, moved - 1);
-        }
         let mut through = next_confirmed.map_or(history.until, |range| range.start() - 1);
-        let placed = history.last_placement(&keys);
-        if placed > number {
-            return answer(ColumnOrder::Lost, through.min(placed - 1));
+        let moves = keys.iter().map(|key| history.renames.last_move(key));
+        let (moved, placed) = (moves.max().unwrap_or(0), history.last_placement(&keys));
+        let mut order = ColumnOrder::Confirmed;
+        if moved > number {
+            (order, through) = (ColumnOrder::Moved, moved - 1);
+        } else if placed > number {
+            (order, through) = (ColumnOrder::Lost, through.min(placed - 1));
+        } else if !has_source {
+            order = ColumnOrder::Lost;
         }
-        if !has_source {
-            return answer(ColumnOrder::Lost, through);
+        if !has_source || check.needs_order && order != ColumnOrder::Confirmed {
+            return answer(order, through);
         }
 
         // A check from before a rename was that of another table.
@@ -201,10 +300,10 @@ impl CheckedOrders {
                 is_shown &= !history.is_listed_unknown(key);
             }
         }
-        if !is_shown {
-            return answer(ColumnOrder::Lost, through);
+        if order == ColumnOrder::Confirmed && !is_shown {
+            order = ColumnOrder::Lost;
         }
-        answer(ColumnOrder::Confirmed, through)
+        answer(order, through)
     }
 
     fn through(&self, key: &Name) -> u64 {
@@ -235,11 +334,23 @@ impl CheckedOrders {
         let (access, mut shown) = (&snapshot.access, history.sibling());
         shown.read(access.flavor(), access.folds_case, &[], &snapshot.tables);
         let mut differing = BTreeSet::new();
+        let changed = history.databases_with_other_tables(snapshot, began);
         for name in names {
-            let is_visible = access.sees_all() || access.sees_all_of(&name.0);
+            if name.1.is_empty() {
+                if changed.contains(&name.0) {
+                    differing.insert(name.clone());
+                } else {
+                    self.tables.entry(name.clone()).or_default().through = began;
+                }
+                continue;
+            }
+            let is_visible = access.sees_all_of(&name.0);
             let (tracked, present) = (history.now(name), shown.now(name));
             match tracked.known().zip(present.known()) {
-                Some((tracked, present)) if column_names(tracked) != column_names(present) => {
+                Some((tracked, present))
+                    if column_names(tracked) != column_names(present)
+                        || history.misses_inputs(&shown, name, present) =>
+                {
                     differing.insert(name.clone());
                 }
                 both if is_visible || shown.tables.contains_key(name) => {
@@ -250,21 +361,11 @@ impl CheckedOrders {
                 _ => {}
             }
         }
-        if self.tables.len() > history.tables.size() {
+        if self.tables.len() > history.tables.size() + history.databases.len() {
             self.tables
-                .retain(|key, _| history.tables.contains_key(key));
+                .retain(|key, _| history.tables.contains_key(key) || names.contains(key));
         }
         differing
-    }
-
-    /// Says why a check has no answer although the source has replied.
-    pub fn denial(snapshot: &Snapshot, check: &OrderCheck) -> SnapshotError {
-        let (database, table) = &check.table;
-        let remedy = snapshot.access.missing_grant();
-        SnapshotError::Unavailable(format!(
-            "cannot confirm the order of the columns of {database}.{table}{}",
-            remedy.map_or_else(String::new, |grant| format!(". On the source: {grant}"))
-        ))
     }
 }
 
@@ -315,6 +416,19 @@ impl History {
             return [successors, vec![self.key(name)]].concat();
         }
         Vec::from_iter(keys)
+    }
+
+    /// Whether a read has `shown` that a column is computed from one that is not among its known inputs.
+    fn misses_inputs(&self, shown: &History, name: &Name, definition: &Definition) -> bool {
+        if self.lacks_lineage || shown.renames.lineage.of(name, u64::MAX).next().is_none() {
+            return false;
+        }
+        let [known, seen] = [self, shown].map(|one| one.renames.former_names(name, u64::MAX));
+        let columns = folded_names(definition.columns.iter().map(|column| &*column.name));
+        columns.iter().any(|column| {
+            let (known, seen) = (known.inputs_of(column), seen.inputs_of(column));
+            seen.difference(&known).any(|input| columns.contains(input))
+        })
     }
 
     /// Returns tables that probably have a new ID after transaction `number`. If the history has forgotten

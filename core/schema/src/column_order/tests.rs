@@ -4,7 +4,7 @@ use kingbus_binlog::scn::Scn;
 
 use super::*;
 use crate::merge::tests::{ddl, name, read, tracked};
-use crate::{Scope, snapshot};
+use crate::{Scope, Selection, snapshot};
 
 const BEFORE: &str = "id INT, name TEXT, ssn TEXT";
 const SWAPPED: &str = "id INT, ssn TEXT, name TEXT";
@@ -15,6 +15,9 @@ struct Node {
     checked: CheckedOrders,
     stream: StreamOrders,
     source: Vec<(&'static str, &'static str)>,
+    needs_order: bool,
+    /// Those that its checks list.
+    databases: BTreeSet<String>,
     reads: usize,
 }
 
@@ -25,14 +28,18 @@ impl Node {
             checked: CheckedOrders::default(),
             stream: StreamOrders::default(),
             source: vec![("t", BEFORE)],
+            needs_order: true,
+            databases: BTreeSet::new(),
             reads: 0,
         }
     }
 
     fn judge(&mut self, id: u64, number: u64) -> ColumnOrder {
         self.history.until = self.history.until.max(number);
-        self.stream.judge(&name("t"), id, number);
-        while let Some(check) = self.stream.check(&self.history, |_| true) {
+        let question =
+            OrderCheck::new(&name("t"), number, self.needs_order, self.databases.clone());
+        self.stream.judge(question.clone(), id);
+        while let Some(check) = self.stream.check(&self.history, |_| true, |_| true) {
             match self.checked.step(&self.history, &check, true) {
                 OrderStep::Answer(answer) => self.stream.resolve(Some(answer)),
                 OrderStep::Wait => self.stream.resolve(None),
@@ -46,7 +53,7 @@ impl Node {
                 }
             }
         }
-        self.stream.judge(&name("t"), id, number)
+        self.stream.judge(question, id)
     }
 }
 
@@ -238,8 +245,7 @@ fn check_of_another_table_under_the_later_name_confirms_nothing() {
 fn neither_a_new_source_nor_none_confirms_earlier_rows() {
     let mut node = Node::new();
     node.history.until = 11;
-    node.stream.judge(&name("t"), 1, 11);
-    let check = node.stream.check(&node.history, |_| true).expect("asked");
+    let check = OrderCheck::new(&name("t"), 11, true, BTreeSet::new());
     let step = node.checked.step(&node.history, &check, false);
     assert!(matches!(step, OrderStep::Answer(answer) if answer.order == ColumnOrder::Lost));
     node.history.continue_after(11, Scn::new(1, 11));
@@ -250,18 +256,58 @@ fn neither_a_new_source_nor_none_confirms_earlier_rows() {
 fn table_that_the_account_cannot_see_stays_unchecked() {
     let (mut history, mut checked) = (tracked(&[("t", BEFORE)]), CheckedOrders::default());
     history.until = 11;
-    let check = OrderCheck {
-        table: name("t"),
-        number: 11,
-        others: Vec::new(),
-    };
+    let mut check = OrderCheck::new(&name("t"), 11, true, BTreeSet::new());
     let names = BTreeSet::from([name("t")]);
     let shown = snapshot::tests::read("`d`.`other`", Scope::All, &[]);
     assert!(checked.compare(&history, &shown, &names, 11).is_empty());
     assert_eq!(checked.step(&history, &check, true), OrderStep::Read(names));
-    assert!(
-        CheckedOrders::denial(&shown, &check)
-            .to_string()
-            .contains("GRANT REFERENCES")
-    );
+    let denial = checked.conclude(&history, &check, &shown);
+    assert!(denial.is_err_and(|error| error.to_string().contains("GRANT REFERENCES")));
+    check.needs_order = false;
+    let answer = checked.conclude(&history, &check, &shown);
+    assert!(answer.is_ok_and(|answer| answer.is_some()));
+}
+
+#[test]
+fn unlogged_expression_is_found_even_if_the_order_is_lost() {
+    const COMPUTED: &str = "id INT, name TEXT AS (lower(`ssn`)), ssn TEXT";
+    for later in ["COMMENT ''", "MODIFY id INT FIRST"] {
+        let mut node = Node::new();
+        ddl(&mut node.history, 13, &format!("ALTER TABLE t {later}"));
+        node.source = vec![("t", COMPUTED)];
+        node.needs_order = false;
+        node.judge(1, 11);
+        let rules = Selection::default().without_columns("d.t.ssn");
+        let mut rules = rules.expect("valid");
+        rules.follow_renames(node.history.renames(), 11);
+        assert!(rules.excludes_column("d", "t", "name"), "{later}");
+    }
+}
+
+#[test]
+fn list_of_tables_shows_an_exchange_and_a_snapshot_needs_a_new_one() {
+    let mut node = Node::new();
+    node.source = vec![("t", BEFORE), ("hidden", BEFORE)];
+    node.history = tracked(&node.source);
+    node.databases.insert("d".into());
+    let is_permitted = |node: &Node| {
+        let mut rules: Selection = "!d.hidden".parse().expect("valid");
+        rules.follow_renames(node.history.renames(), 12);
+        rules.permits("d", "t")
+    };
+    node.judge(1, 11);
+    assert!(is_permitted(&node));
+
+    let check = OrderCheck::new(&name("t"), 11, false, node.databases.clone());
+    for is_asked in [true, false] {
+        node.stream.relist(check.clone());
+        let asked = node.stream.check(&node.history, |_| true, |_| true);
+        let step = asked.map(|check| node.checked.step(&node.history, &check, true));
+        assert_eq!(matches!(step, Some(OrderStep::Read(_))), is_asked);
+        node.stream.resolve(None);
+    }
+
+    node.source = vec![("t", BEFORE), ("old", BEFORE)];
+    node.judge(2, 12);
+    assert!(!is_permitted(&node));
 }

@@ -6,6 +6,7 @@ mod checks;
 mod columns;
 mod edits;
 mod inherited;
+mod lookalikes;
 mod pattern;
 mod sets;
 pub mod shadow;

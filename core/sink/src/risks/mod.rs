@@ -113,12 +113,6 @@ pub fn of_row_metadata(selection: &Selection, evidence: &Evidence) -> Option<Str
     })
 }
 
-/// Whether column rules rely on the order of columns, because the binlog may not have their names.
-pub fn needs_column_order(selection: &Selection, evidence: &Evidence) -> bool {
-    let value = evidence.variables.get("binlog_row_metadata");
-    selection.has_column_rules() && value.is_none_or(|value| value != "FULL")
-}
-
 /// Whether a sink is unsafe until there is a schema history.
 pub fn needs_history(Config { settings, .. }: &Config) -> bool {
     is_set(&settings.exclude_columns) || is_set(&settings.mask_columns)

@@ -47,14 +47,8 @@ impl SchemaTracker {
             let snapshot = self
                 .compare_order(node, &mut checks.checked, &names)
                 .await?;
-            match checks
-                .checked
-                .step(&*self.required(node).await?, check, true)
-            {
-                OrderStep::Answer(answer) => Ok(Some(answer)),
-                OrderStep::Wait => Ok(None),
-                OrderStep::Read(_) => Err(CheckedOrders::denial(&snapshot, check)),
-            }
+            let history = self.required(node).await?;
+            checks.checked.conclude(&history, check, &snapshot)
         };
         let answer = answer.await;
         let interval = answer.as_ref().map_or(RETRY_INTERVAL, |_| CHECK_INTERVAL);

@@ -97,6 +97,8 @@ pub enum Query {
     Open(Name),
     /// Name, data type, column type, character set, collation, `COLUMN_KEY`, `IS_NULLABLE` and `EXTRA`.
     Columns(Name),
+    /// Name and DDL.
+    Ddl(Name),
     /// The columns of `SHOW INDEX`.
     Indexes(Name),
     /// Estimated rows, table type and engine.
@@ -138,6 +140,7 @@ impl Query {
                  IS_NULLABLE, EXTRA FROM information_schema.COLUMNS {} ORDER BY ORDINAL_POSITION",
                 of_table(name)
             ),
+            Query::Ddl(name) => format!("SHOW CREATE TABLE {}", sql::table(name)),
             Query::Indexes(name) => format!("SHOW INDEX FROM {}", sql::table(name)),
             Query::Status(name) => format!(
                 "SELECT TABLE_ROWS, TABLE_TYPE, ENGINE FROM information_schema.TABLES {}",

@@ -42,6 +42,7 @@ pub(super) struct Results {
     tables: Vec<Name>,
     columns: Rows,
     indexes: Rows,
+    ddl: String,
 }
 
 impl Attempt {
@@ -81,8 +82,15 @@ impl Attempt {
             Query::KeyedTables(_) => self.check_tables(&rows)?,
             Query::Open(_) if self.select_in_view().is_some() => {}
             Query::Open(name) => {
+                let needs_ddl = target.scope.has_column_rules();
                 let queries = [Query::Columns, Query::Indexes, Query::Status];
                 self.insert(queries.map(|query| Call::Query(query(name.clone()))));
+                if needs_ddl {
+                    self.insert([Call::Query(Query::Ddl(name))]);
+                }
+            }
+            Query::Ddl(_) => {
+                self.results.ddl = rows.concat().into_iter().nth(1).unwrap_or_default()
             }
             Query::Columns(_) => self.results.columns = rows,
             Query::Indexes(_) => self.results.indexes = rows,
@@ -95,7 +103,9 @@ impl Attempt {
                     columns, indexes, ..
                 } = &self.results;
                 let layout = Layout::parse(&name, target, columns, indexes, &rows.concat());
-                self.found = Some(Found::Layout(Box::new(layout.map_err(failure)?)));
+                let mut layout = layout.map_err(failure)?;
+                layout.ddl = std::mem::take(&mut self.results.ddl);
+                self.found = Some(Found::Layout(Box::new(layout)));
             }
             Query::Owned => self.watermarks.high = parse_owned(&rows.concat().concat())?,
         }
@@ -131,7 +141,9 @@ impl Attempt {
             Call::Query(Query::Open(_)) if NO_TABLE.contains(&code) => {
                 self.found = Some(Found::NoTable)
             }
-            Call::Query(Query::Open((database, table))) if DENIED.contains(&code) => {
+            Call::Query(Query::Open((database, table)) | Query::Ddl((database, table)))
+                if DENIED.contains(&code) =>
+            {
                 return Err(failure(ReadError::Denied {
                     tables: format!("all columns of {database}.{table}"),
                     user: self.server().user.clone(),

@@ -133,10 +133,9 @@ impl Audit {
 
         let (mut problems, mut checks_order) = (BTreeMap::new(), false);
         if let Ok(evidence) = evidence(port, source.as_ref()).await {
-            checks_order = (inputs.tokens.iter())
-                .any(|(_, rules)| risks::needs_column_order(rules, &evidence));
+            checks_order = (inputs.tokens.iter()).any(|(_, rules)| rules.has_column_rules());
             for (stored, config) in sinks(port, catalog) {
-                checks_order |= risks::needs_column_order(&config.stream.filter, &evidence);
+                checks_order |= config.stream.filter.has_column_rules();
                 let risks = risks::assess((&config, &stored.selection(&config)), &evidence);
                 if let Some(risk) = risks.into_iter().find(Risk::raises_alert) {
                     problems.insert(format!("Sink '{}'", config.name), risk.into_text());
