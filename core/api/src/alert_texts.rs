@@ -479,7 +479,7 @@ impl Kind {
                 "sink-stalled",
                 Warning,
                 "Delivery is retried. The binlog that the sink needs is retained up to the grace limits.",
-                "Fix the destination, or change the settings with `kingbus sinks set`.",
+                "Fix the reported cause, or change the settings with `kingbus sinks set`.",
             ),
             Kind::SinkStopped => (
                 "sink-stopped",
@@ -490,7 +490,7 @@ impl Kind {
             Kind::SinkStale => (
                 "sink-stale",
                 Warning,
-                "Changes are still delivered, but the destination's rows may differ from the source's.",
+                "The destination's rows may differ from the source's, although that does not stop delivery.",
                 "`kingbus sinks show NAME` lists the tables, and says how to repair them.",
             ),
             Kind::SinkSnapshotStalled => (
@@ -514,7 +514,7 @@ impl Kind {
             Kind::CdcUnsafe => (
                 "cdc-unsafe",
                 Warning,
-                "Changes are still delivered, but a copy may be wrong or may get hidden data.",
+                "A copy may be wrong or may get hidden data, although that does not stop delivery.",
                 "Change the setting that the alert names. `kingbus doctor` lists all of a sink's problems.",
             ),
             Kind::OverQuota => (

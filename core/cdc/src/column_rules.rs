@@ -233,6 +233,28 @@ impl Scope {
         })
     }
 
+    /// Fails if a table may be a hidden one under another name, and no read has shown its definition.
+    pub(crate) fn check_origin(
+        &self,
+        name: &Name,
+        has_lookalike: bool,
+        schema: &SchemaFollower,
+        number: u64,
+    ) -> Result<(), TableError> {
+        if let Some(history) = schema.history()
+            && self.hiding_selections().any(|one| !one.names_table(name))
+            && history.has_no_definition(name, number)
+            && (has_lookalike || history.is_unlogged(name, number))
+        {
+            // A sink knows more about an exact copy.
+            self.check_table(name)?;
+            return Err(TableError::UnknownOrigin {
+                table: format!("{}.{}", name.0, name.1),
+            });
+        }
+        Ok(())
+    }
+
     /// Returns the databases in which unlogged DDL could replace a table with a hidden one that `fits` its rows.
     pub(crate) fn lookalike_databases(
         &self,

@@ -74,6 +74,12 @@ pub enum TableError {
          '{table}*' as well"
     )]
     RelativeOfExcluded { table: String, excluded: String },
+    #[error(
+        "{table} may have hidden data under another name, and kingbus could not read its definition. If the \
+         table exists, grant REFERENCES on it to kingbus's account. Otherwise, in the tables of the sink or \
+         token, add '!{table}' to exclude it, or '{table}' to deliver it"
+    )]
+    UnknownOrigin { table: String },
     #[error("{0}")]
     Misspelled(String),
     #[error("the masked column {column} of {database}.{table} has a malformed value")]

@@ -278,6 +278,9 @@ impl Tables {
                             .inspect_err(|_| needs_definition = true)?;
                     }
                     self.scope.check_vanished(name, &table.columns)?;
+                    let has_lookalike = !databases.is_empty();
+                    self.scope
+                        .check_origin(name, has_lookalike, schema, number)?;
                     let mut selected = self.select(name, table, fitting)?;
                     selected.lacks_defaults =
                         self.needs_defaults(fitting) && schema.history().is_some();

@@ -122,6 +122,7 @@ impl History {
     /// Makes a table unknown, because its table map in transaction `number` contradicts the history
     /// or is the first sign of it.
     pub(crate) fn reject(&mut self, number: u64, name: &Name) {
+        self.note_first_rows(number, name);
         self.note_unlogged_table(number, name);
         if self.is_read() || self.now(name) != State::Unknown {
             self.coverage.note(

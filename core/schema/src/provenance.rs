@@ -25,13 +25,15 @@ pub(crate) const TWINS_MAX: usize = 8;
 /// Limit on the tables of a database that are compared with each new one.
 pub(crate) const COMPARED_MAX: usize = 10_000;
 
-/// Limit on the facts about tables that are gone, each of which has up to two.
+/// Limit on the facts about tables that are gone, each of which has up to three.
 const GONE_MAX: usize = 2_000;
 
 #[derive(Clone, Copy)]
 pub(crate) enum Fact<'a> {
     /// The name is new, and the table's rows can come from anywhere.
     Created,
+    /// Its rows were the first sign of the table.
+    Unlogged,
     /// Of a database, the name of the table is empty.
     Dropped,
     /// In lower case.
@@ -72,6 +74,7 @@ impl Fact<'_> {
     fn stored(self) -> Origin {
         let input = match self {
             Fact::Created => "created ".to_owned(),
+            Fact::Unlogged => "unlogged ".to_owned(),
             Fact::Dropped => "dropped ".to_owned(),
             Fact::DroppedColumn(column) => format!("dropped {column} "),
             Fact::Vanished(kind, number, column) => format!("{} {number} {column} ", kind.word()),
@@ -208,6 +211,39 @@ impl History {
         self.knows_all_of(&table.0) && self.is_new_name(table)
     }
 
+    /// Whether the rows of transaction `number` belong to a table of which nothing is known, not even later.
+    pub fn has_no_definition(&self, table: &Name, number: u64) -> bool {
+        let definitions = [number, u64::MAX].map(|number| self.last_definition(table, number));
+        definitions == [None, None]
+    }
+
+    /// Whether a table with rows in transaction `number` is known to have appeared without DDL in the binlog.
+    pub fn is_unlogged(&self, table: &Name, number: u64) -> bool {
+        let since = self.renames.since(table, Fact::Unlogged);
+        since.is_some_and(|since| since <= number)
+            || number > self.until && self.now(table) == State::Absent
+    }
+
+    /// Call it before the history lists a table that has rows in transaction `number`.
+    pub(crate) fn note_first_rows(&mut self, number: u64, table: &Name) {
+        let is_new = match self.tables.get(&self.key(table)) {
+            Some(states) => {
+                let last = states.iter().rfind(|(_, state)| *state != State::Unknown);
+                matches!(last, Some((_, State::Absent)))
+            }
+            None => self.would_know(table),
+        };
+        if is_new && !self.awaits_first_read {
+            self.renames.note(number, table, Fact::Unlogged);
+        }
+    }
+
+    /// Whether an earlier read would have shown a table, even if that was on a former source.
+    pub(crate) fn would_know(&self, (database, _): &Name) -> bool {
+        let is_defined = |other| self.last_definition(other, u64::MAX).is_some();
+        self.knows_all_of(database) || self.names_in(database).any(is_defined)
+    }
+
     pub(crate) fn note_unlogged_table(&mut self, number: u64, table: &Name) {
         if self.has_never_listed(table) {
             self.renames.note(number, table, Fact::Created);
@@ -220,7 +256,7 @@ impl History {
             return;
         }
         let listed = BTreeSet::from_iter(self.tables.keys().map(folded));
-        let facts = [Fact::Created, Fact::Dropped].map(Fact::stored);
+        let facts = [Fact::Created, Fact::Unlogged, Fact::Dropped].map(Fact::stored);
         let is_gone =
             |table: &Name, origin: &Origin| facts.contains(origin) && !listed.contains(table);
         self.renames.lineage.keep_newest(GONE_MAX, is_gone);

@@ -38,7 +38,9 @@ impl History {
                 Some((_, earlier)) if earlier == present => {}
                 Some((_, earlier)) if column_names(earlier) == column_names(present) => {}
                 Some((_, earlier)) => changed.push((name, earlier, present)),
-                None if self.has_appeared(name, began) => appeared.push((name, present)),
+                None if self.appeared_at(name, began).is_some() && self.would_know(name) => {
+                    appeared.push((name, present));
+                }
                 None => {}
             }
         }
@@ -86,13 +88,6 @@ impl History {
                 renames.lineage.add(number, name, copy);
             }
         }
-    }
-
-    /// Whether a table without a definition is new, rather than new to an account that has gained privileges.
-    fn has_appeared(&self, name: &Name, began: u64) -> bool {
-        let is_defined = |other| self.last_definition(other, u64::MAX).is_some();
-        self.appeared_at(name, began).is_some()
-            && (self.knows_all_of(&name.0) || self.names_in(&name.0).any(is_defined))
     }
 
     /// If so, the same DDL has probably altered both tables.

@@ -20,6 +20,8 @@ struct Arrival<'a> {
     columns: BTreeSet<String>,
     /// Whether it had other columns under this name. It must then have just those of the vanished table.
     is_replaced: bool,
+    /// Whether the account cannot see it. Only its rows have shown that it exists.
+    is_invisible: bool,
 }
 
 impl History {
@@ -37,7 +39,8 @@ impl History {
         let arrivals = snapshot
             .listed
             .iter()
-            .filter_map(|name| self.arrival(name, shown, began));
+            .filter_map(|name| self.arrival(name, shown, began))
+            .chain(self.invisible_arrivals(snapshot, began));
         let arrivals =
             Vec::from_iter(arrivals.filter(|one| !is_partial || one.definition.is_some()));
         let mut by_name = BTreeMap::<&str, Vec<&Arrival<'_>>>::new();
@@ -137,6 +140,29 @@ impl History {
             definition,
             columns,
             is_replaced: earlier.is_some(),
+            is_invisible: false,
+        })
+    }
+
+    fn invisible_arrivals<'a>(
+        &'a self,
+        snapshot: &'a Snapshot,
+        began: u64,
+    ) -> impl Iterator<Item = Arrival<'a>> {
+        let invisible = self.names().filter(|name| {
+            self.is_read()
+                && self.last_known(name).is_none()
+                && !snapshot.access.sees_all_of(&name.0)
+        });
+        invisible.filter_map(move |name| {
+            Some(Arrival {
+                name,
+                number: self.appeared_at(name, began)?,
+                definition: None,
+                columns: BTreeSet::new(),
+                is_replaced: false,
+                is_invisible: true,
+            })
         })
     }
 
@@ -150,7 +176,7 @@ impl History {
     }
 
     /// Returns the last definition of a table, even if it is gone, and the transaction from which it applied.
-    fn last_known(&self, name: &Name) -> Option<(u64, &Definition)> {
+    pub(crate) fn last_known(&self, name: &Name) -> Option<(u64, &Definition)> {
         let mut states = self.tables.get(&self.key(name))?.iter().rev();
         states.find_map(|(from, state)| Some((*from, state.definition()?)))
     }
@@ -169,7 +195,7 @@ fn most_similar<'a>(
     for new in arrivals.filter(|new| !new.is_replaced || new.columns == columns) {
         let is_near = new.name.0 == old.0 || new.name.1 == old.1;
         let Some(present) = new.definition else {
-            unknown.extend(is_near.then_some(new));
+            unknown.extend((is_near || new.is_invisible).then_some(new));
             continue;
         };
         let names = values.intersection(&new.columns).count();
@@ -191,8 +217,8 @@ fn most_similar<'a>(
 mod tests {
     use kingbus_binlog::scn::Scn;
 
-    use crate::Selection;
     use crate::merge::tests::{ddl, empty, name, read, tracked};
+    use crate::{Scope, Selection, snapshot};
 
     #[test]
     fn rules_follow_a_table_whose_columns_have_changed_too() {
@@ -267,6 +293,32 @@ mod tests {
         let mut rules: Selection = "!d.cards".parse().expect("valid");
         rules.follow_renames(history.renames(), 3);
         assert!(!rules.permits("d", "pay"));
+    }
+
+    #[test]
+    fn exclusion_follows_a_table_into_a_database_that_the_account_cannot_see() {
+        let (mut history, moved) = (empty(), ("e".to_owned(), "pay".to_owned()));
+        for (began, tables) in [(10, &[("cards", "pan TEXT")][..]), (20, &[])] {
+            history.merge(&snapshot::tests::read("`d`.*", Scope::All, tables), began);
+            history.reject(12, &moved);
+        }
+        let mut rules: Selection = "!d.cards".parse().expect("valid");
+        rules.follow_renames(history.renames(), 12);
+        assert!(!rules.permits("e", "pay"));
+    }
+
+    #[test]
+    fn table_that_is_gone_before_any_read_stays_unlogged() {
+        let mut history = tracked(&[("cards", "pan TEXT")]);
+        history.reject(12, &name("pay"));
+        ddl(&mut history, 13, "DROP TABLE pay");
+        ddl(&mut history, 14, "CREATE TABLE odd (a NOVELTY)");
+        read(&mut history, 20, &[]);
+        let history = history.reloaded(6);
+        assert!(
+            history.is_unlogged(&name("pay"), 12) && history.has_no_definition(&name("pay"), 12)
+        );
+        assert!(!history.is_unlogged(&name("odd"), 15));
     }
 
     #[test]

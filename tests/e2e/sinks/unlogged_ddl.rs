@@ -125,6 +125,42 @@ fn sink_and_snapshot_reveal_nothing(name: &str, version: Version, options: &[&st
 }
 
 #[test]
+fn table_whose_definition_cannot_be_read_reveals_nothing() {
+    let stage = Stage::start("unlogged-unread", 1, Versions::all(Version::V8_4), &[]);
+    let (address, receiver) = listen(VecDeque::new());
+    let received = || receiver.lock().expect("no panic").accepted.clone();
+    let node = stage.node();
+    for database in ["shop", "crm"] {
+        create(&stage, database);
+    }
+    let tables = "--tables shop.*,crm.*,!shop.cards,!shop.users";
+    run(
+        &stage,
+        &format!("sinks add s --url http://{address}/ {tables}"),
+    );
+
+    // The table is gone before the leader's next scan.
+    let script = "SET sql_log_bin = 0; RENAME TABLE cards TO pay; ALTER TABLE pay ADD n INT; \
+                  SET sql_log_bin = 1; UPDATE pay SET n = 1; DROP TABLE pay";
+    execute(&stage, "shop", script);
+    for _ in 0..2 {
+        node.wait_output(&["sinks", "show", "s"], "shop.pay may have");
+        run(&stage, "schema snapshot");
+        run(&stage, "sinks resume s");
+    }
+    run(&stage, &format!("sinks set s {tables},!shop.pay"));
+    run(&stage, "sinks resume s");
+    wait_delivered(node, "s");
+
+    let script = "SET sql_log_bin = 0; REVOKE REFERENCES ON *.* FROM repl; \
+                  GRANT REFERENCES ON shop.* TO repl; RENAME TABLE users TO crm.people; \
+                  SET sql_log_bin = 1; UPDATE crm.people SET note = ''";
+    execute(&stage, "shop", script);
+    node.wait_output(&["sinks", "show", "s"], "crm.people may have");
+    assert!(!received().contains("hidden-"), "{}", received());
+}
+
+#[test]
 fn sink_and_snapshot_reveal_nothing_with_full_metadata() {
     sink_and_snapshot_reveal_nothing("unlogged-full", Version::V8_4, &[FULL_METADATA]);
 }

@@ -15,8 +15,14 @@ impl Selection {
         history: &History,
         fits: impl Fn(&Definition) -> bool,
     ) -> BTreeSet<String> {
+        let is_undefined = history.last_definition(table, u64::MAX).is_none();
         let is_lookalike = |pattern: &TablePattern, other: &Name| {
-            let definition = history.last_definition(other, u64::MAX);
+            // A table without a definition may be one that has vanished.
+            let definition = if is_undefined {
+                history.last_known(other)
+            } else {
+                history.last_definition(other, u64::MAX)
+            };
             pattern.matches(&other.0, &other.1) && definition.is_some_and(|(_, known)| fits(known))
         };
         let of_columns = self.columns.iter().map(|rule| &rule.table);
