@@ -25,6 +25,9 @@ pub(crate) const TWINS_MAX: usize = 8;
 /// Limit on the tables of a database that are compared with each new one.
 pub(crate) const COMPARED_MAX: usize = 10_000;
 
+/// If none of this many tables of a database has a definition, the account cannot see it.
+const SAMPLED_MAX: usize = 100;
+
 /// Limit on the facts about tables that are gone, each of which has up to three.
 const GONE_MAX: usize = 2_000;
 
@@ -241,7 +244,7 @@ impl History {
     /// Whether an earlier read would have shown a table, even if that was on a former source.
     pub(crate) fn would_know(&self, (database, _): &Name) -> bool {
         let is_defined = |other| self.last_definition(other, u64::MAX).is_some();
-        self.knows_all_of(database) || self.names_in(database).any(is_defined)
+        self.knows_all_of(database) || self.names_in(database).take(SAMPLED_MAX).any(is_defined)
     }
 
     pub(crate) fn note_unlogged_table(&mut self, number: u64, table: &Name) {
