@@ -255,7 +255,8 @@ impl Scope {
         Ok(())
     }
 
-    /// Returns the databases in which unlogged DDL could replace a table with a hidden one that `fits` its rows.
+    /// Returns the databases that would show if unlogged DDL had replaced a table with a hidden one that
+    /// `fits` its rows.
     pub(crate) fn lookalike_databases(
         &self,
         name: &Name,
@@ -305,7 +306,7 @@ impl Scope {
         self.apply_renames(number);
     }
 
-    /// Takes note of a table on the query server, where unlogged DDL may have computed one column from another.
+    /// Takes note of a table on the query server, where unlogged DDL may have added an expression.
     pub(crate) fn follow_layout(
         &mut self,
         name: &Name,

@@ -51,8 +51,8 @@ pub enum TableError {
     )]
     OrderLost { database: String, table: String },
     #[error(
-        "the source has not confirmed the definition of {database}.{table}, which exclusions and masks depend \
-         on. Check that the source is up, and that kingbus's account has REFERENCES on the table"
+        "the source has not confirmed the definition of {database}.{table}, which exclusions and masks \
+         depend on. Check that the source is up, and that kingbus's account has REFERENCES on the table"
     )]
     Unchecked { database: String, table: String },
     #[error("all columns of {database}.{table} are excluded; exclude the table instead")]

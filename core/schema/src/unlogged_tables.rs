@@ -80,8 +80,8 @@ impl History {
         }
     }
 
-    /// Returns the databases in which a read that began after transaction `began` has listed other tables than
-    /// the binlog explains.
+    /// Returns the databases in which a read that began after transaction `began` has listed other
+    /// tables than the binlog explains.
     pub(crate) fn databases_with_other_tables(
         &self,
         snapshot: &Snapshot,

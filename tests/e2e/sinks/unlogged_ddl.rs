@@ -17,7 +17,8 @@ const TABLES: &str = "CREATE TABLE users (id INT PRIMARY KEY, ssn VARCHAR(50), n
     CREATE TABLE orders (id INT PRIMARY KEY, pan VARCHAR(50)); \
     CREATE TABLE items (id INT PRIMARY KEY, label VARCHAR(50)); \
     INSERT INTO users VALUES (1, 'hidden-1', NULL); INSERT INTO cards VALUES (1, 'hidden-2'); \
-    INSERT INTO guests VALUES (2, '', ''); INSERT INTO orders VALUES (2, ''); INSERT INTO items VALUES (2, '')";
+    INSERT INTO guests VALUES (2, '', ''); INSERT INTO orders VALUES (2, ''); \
+    INSERT INTO items VALUES (2, '')";
 
 /// Each with the table that then has hidden data, and whether its other columns are still delivered.
 const SCRIPTS: [(&str, &str, bool); 6] = [
