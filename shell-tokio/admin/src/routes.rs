@@ -86,8 +86,7 @@ fn unversioned() -> Vec<Route> {
         route(
             "GET /writer/{server}",
             routing::writer_by_name,
-            "Returns 200 if the MySQL server `HOST:PORT` may accept writes now, and 503 otherwise. Needs \
-             no token",
+            "Returns 200 if the MySQL server `HOST:PORT` may accept writes now, and 503 otherwise",
         ),
         route(
             "GET /writer",
@@ -98,7 +97,7 @@ fn unversioned() -> Vec<Route> {
             "GET /reader/{server}",
             routing::reader_by_name,
             "Returns 200 if the candidate `HOST:PORT` replicates and is within the lag limit, and 503 \
-             otherwise. Needs no token",
+             otherwise",
         ),
         route(
             "GET /reader",

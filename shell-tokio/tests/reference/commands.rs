@@ -56,6 +56,9 @@ const COLUMNS: [&str; 3] = ["option", "default", "meaning"];
 
 const REQUIRED: &str = "**required**";
 
+/// More options that one other command describes are not listed one by one.
+const LISTED_MAX: usize = 30;
+
 /// A command that has only the connection options.
 const CONNECTS_ONLY: &str = "health";
 
@@ -125,7 +128,7 @@ pub(crate) fn pages() -> (String, Vec<(&'static str, String)>) {
             let link = format!("{name}.md#{}", path.replace(' ', "-"));
             page += &described.options(own, &link);
             if !connects {
-                offline.push(format!("`{path}`"));
+                offline.push(format!("`{}`", path.trim_start_matches("kingbus ")));
             }
         }
         pages.push((name, page));
@@ -161,7 +164,7 @@ impl Described {
                 .or_insert_with(|| link.to_owned());
             match argument.get_long() {
                 Some(long) if first != link && !argument.is_required_set() => {
-                    shared.push(format!("[`--{long}`]({first})"));
+                    shared.push((first.clone(), long));
                 }
                 Some(_) | None => rows.push(row(argument)),
             }
@@ -180,9 +183,36 @@ impl Described {
             table(COLUMNS, rows)
         };
         if !shared.is_empty() {
-            text += &format!("\nShared options: {}.\n", shared.join(", "));
+            text += &format!("\nShared options: {}.\n", self.references(shared));
         }
         text
+    }
+
+    /// Links each option to its description. If a command describes many of them, names the others instead.
+    fn references(&self, mut shared: Vec<(String, &str)>) -> String {
+        let mut items = Vec::new();
+        let (middle, _) = shared[shared.len() / 2].clone();
+        let longs = shared.iter().filter(|(link, _)| *link == middle);
+        let longs = Vec::from_iter(longs.map(|(_, long)| format!("`--{long}`")));
+        if longs.len() > LISTED_MAX {
+            let described = self.0.iter().filter(|(_, link)| **link == middle);
+            let names = described.filter_map(|([name, ..], _)| {
+                let long = name.strip_prefix("`--")?.split([' ', '[', '`']).next()?;
+                Some(format!("`--{long}`"))
+            });
+            let others = Vec::from_iter(names.filter(|name| !longs.contains(name)));
+            let (_, command) = middle.split_once("#kingbus-").expect("an anchor");
+            let command = command.replace('-', " ");
+            let others = others.join(", ");
+            items.push(format!(
+                "the table of [`{command}`]({middle}) without {others}"
+            ));
+            shared.retain(|(link, _)| *link != middle);
+        }
+        let links = shared
+            .iter()
+            .map(|(link, long)| format!("[`--{long}`]({link})"));
+        Vec::from_iter(links.chain(items)).join(", ")
     }
 }
 

@@ -48,7 +48,7 @@ user that runs the node.
 A secret can be set inline, with the key that ends in `_file`, or in the environment variable listed as its
 default. A trailing newline in a file or a variable is ignored.
 
-The column `reload` shows whether a change takes effect on SIGHUP (`kill -HUP`) or needs a restart.
+A change takes effect on SIGHUP (`kill -HUP`), unless the key is marked with (restart).
 Most certificates and secrets are [loaded automatically](../operations/security.md#renewed-files) when their
 files change.
 ";
@@ -65,16 +65,15 @@ fn section(path: &str, kind: &Type) -> String {
         all.into_iter().partition(|field| field.kind.is("object"));
     let rows = keys.iter().map(|key| {
         let name = format!("{path}{}", key.name);
+        let mark = if is_reloadable(&name) {
+            ""
+        } else {
+            " (restart)"
+        };
         [
-            format!("`{}`", key.name),
+            format!("`{}`{mark}", key.name),
             key.kind.label().to_owned(),
             default(&name, key),
-            if is_reloadable(&name) {
-                "SIGHUP"
-            } else {
-                "restart"
-            }
-            .to_owned(),
             key.meaning(),
         ]
     });
@@ -82,7 +81,7 @@ fn section(path: &str, kind: &Type) -> String {
         "" => String::new(),
         path => format!("\n## `[{}]`\n", path.trim_end_matches('.')),
     };
-    let head = ["key", "value", "default", "reload", "meaning"];
+    let head = ["key", "value", "default", "meaning"];
     let inner = sections
         .iter()
         .map(|field| section(&format!("{path}{}.", field.name), &field.kind));

@@ -71,7 +71,7 @@ pub(crate) fn page() -> String {
             route.text.to_owned(),
         ]
     });
-    let requests = table(["request", "token", "description"], rows);
+    let requests = table(["request", "token", "description"], merged(rows));
     format!("{HEAD}{requests}{ANSWERS}{}", bodies(&all))
 }
 
@@ -89,7 +89,19 @@ fn bodies(all: &[Route]) -> String {
             rows.push([format!("`{}`", route.request), names]);
         }
     }
-    BODIES.to_owned() + &table(["request", "fields"], rows)
+    BODIES.to_owned() + &table(["request", "fields"], merged(rows))
+}
+
+/// Lists the requests whose other cells are equal in one row.
+fn merged<const N: usize>(rows: impl IntoIterator<Item = [String; N]>) -> Vec<[String; N]> {
+    let mut merged: Vec<[String; N]> = Vec::new();
+    for row in rows {
+        match merged.iter_mut().find(|known| known[1..] == row[1..]) {
+            Some(known) => known[0] += &format!(", {}", row[0]),
+            None => merged.push(row),
+        }
+    }
+    merged
 }
 
 /// Renders the status page.
