@@ -146,10 +146,8 @@ fn every_module_is_declared_by_its_parent() {
         let name = module.file_name().expect("a name").to_string_lossy();
         let parents = ["mod.rs", "lib.rs", "main.rs"].map(|file| module.with_file_name(file));
         let parents: Vec<_> = parents.iter().flat_map(std::fs::read_to_string).collect();
-        // Crate roots, and the one file that ci/mutants copies into the core.
-        let is_root = parents.is_empty()
-            || ["lib", "main"].contains(&&*name)
-            || path.ends_with("mutants/src/switch.rs");
+        // Crate roots.
+        let is_root = parents.is_empty() || ["lib", "main"].contains(&&*name);
         let declarations = [format!("mod {name};"), format!("path = \"{name}.rs\"")];
         let parents = parents.concat();
         if !is_root && !declarations.iter().any(|text| parents.contains(text)) {

@@ -83,9 +83,8 @@ fn every_page_is_in_the_table_of_contents() {
     let contents = books
         .map(|name| std::fs::read_to_string(docs.join(name)).expect("text"))
         .concat();
-    // findings.md is only a redirect, for the alert rules of earlier releases.
     let listed = links(&contents).map(|(_, link)| link);
-    let listed = Vec::from_iter(listed.chain(books).chain(["findings.md"]).map(Path::new));
+    let listed = Vec::from_iter(listed.chain(books).map(Path::new));
     let mut lost = Vec::new();
     for (page, _) in files("docs", ".md") {
         if !listed.contains(&page.strip_prefix(&docs).expect("in the tree")) {

@@ -35,16 +35,9 @@ pub enum Resource<'a> {
 
 #[derive(Debug, Clone, Copy)]
 pub enum Operation {
-    All = 2,
     Read = 3,
     Write = 4,
     Create = 5,
-    Delete = 6,
-    Alter = 7,
-    Describe = 8,
-    DescribeConfigs = 10,
-    AlterConfigs = 11,
-    IdempotentWrite = 12,
 }
 
 #[derive(Debug)]
