@@ -4,7 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use kingbus_archive::{Backup, Contents, Manifest, ManifestRead, Object, ObjectKind, ObjectName};
+use kingbus_archive::{
+    Backup, Contents, Drill, DrillResult, Manifest, ManifestRead, Object, ObjectKind, ObjectName,
+};
 use kingbus_binlog::gtid::GtidSet;
 
 use crate::rng::Rng;
@@ -22,6 +24,7 @@ pub enum Body {
     Manifest(Arc<Manifest>),
     /// Any object of a backup.
     Backup(Arc<Backup>),
+    Drill(Arc<Drill>),
     Foreign,
 }
 
@@ -106,6 +109,7 @@ impl Bucket {
                 ..Manifest::clone(file)
             })),
             Body::Backup(backup) => ManifestRead::Backup(backup.clone()),
+            Body::Drill(drill) => ManifestRead::Drill(drill.clone()),
             Body::Data(_) | Body::Foreign => ManifestRead::Foreign,
         };
         let manifests: BTreeMap<_, _> = (objects.keys())
@@ -125,7 +129,9 @@ impl Bucket {
         for (name, _) in file.objects() {
             match self.objects.get(&name).filter(|one| one.is_sound)?.body {
                 Body::Data(ref gtids) => all.union(gtids),
-                Body::Manifest(_) | Body::Backup(_) | Body::Foreign => return None,
+                Body::Manifest(_) | Body::Backup(_) | Body::Drill(_) | Body::Foreign => {
+                    return None;
+                }
             }
         }
         Some(all)
@@ -150,8 +156,16 @@ impl Bucket {
                 Body::Backup(backup) if name.kind == ObjectKind::Backup => self
                     .is_sound(&backup.object(ObjectKind::Piece(0)))
                     .then_some(&**backup),
-                Body::Backup(_) | Body::Data(_) | Body::Manifest(_) | Body::Foreign => None,
+                _ => None,
             })
+    }
+
+    /// Returns the result of a backup's only drill.
+    pub fn drill_of(&self, backup: &Backup) -> Option<DrillResult> {
+        match &self.objects.get(&drill_object(backup))?.body {
+            Body::Drill(drill) => Some(drill.result),
+            _ => None,
+        }
     }
 
     /// Returns the transactions in the corrupt objects that look intact in a listing.
@@ -191,4 +205,9 @@ impl Bucket {
             _ => self.objects.remove(name).map(|_| "archive_object_lost"),
         }
     }
+}
+
+/// Returns the name of the record of a backup's drill.
+pub fn drill_object(backup: &Backup) -> ObjectName {
+    ObjectName::new(&format!("drill-{}", backup.name), ObjectKind::Drill)
 }

@@ -1,7 +1,7 @@
 //! Checks that expiry never removes the last good backup, or binlog that a remaining backup needs
 //! (docs/internals/archive.md).
 
-use kingbus_archive::{ObjectKind, ObjectName};
+use kingbus_archive::{Backup, DrillResult, ObjectKind, ObjectName};
 use kingbus_binlog::gtid::GtidSet;
 
 use crate::models::bucket::Bucket;
@@ -51,8 +51,21 @@ pub fn backup_may_be_deleted(
         return wrong(node, format!("deletes {name} before its manifest"));
     }
     let mut others = bucket.backups().filter(|other| other.name != own.name);
-    if !others.any(|other| other.gtids.contains_set(&own.gtids)) {
+    let replaces_it = |other: &Backup| {
+        other.gtids.contains_set(&own.gtids)
+            && is_trusted(other, bucket)
+            && (other.inexact.is_none() || own.inexact.is_some())
+    };
+    if !others.any(replaces_it) {
         return wrong(node, format!("deletes {name}, the last good backup"));
     }
     Ok(())
+}
+
+/// Only a drill that passes answers a caveat.
+fn is_trusted(backup: &Backup, bucket: &Bucket) -> bool {
+    match bucket.drill_of(backup) {
+        Some(result) => result == DrillResult::Equal,
+        None => backup.caveat.is_none(),
+    }
 }
