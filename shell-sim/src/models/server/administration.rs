@@ -8,8 +8,8 @@ use super::statements::{Outcome, unquoted};
 use super::{Entry, Server, SessionId, error, rows, value};
 use crate::models::source::mariadb::state;
 
-/// Queries for what no model server has: other engines, JSON columns, row history, events, a list of
-/// sources to fail over to, and applier workers.
+/// Queries for what no model server has: other engines, JSON columns, row history, events to disable,
+/// a list of sources to fail over to, and applier workers.
 const EMPTY_QUERIES: [&str; 10] = [
     "WHERE ENGINE <> 'InnoDB'",
     "WHERE DATA_TYPE = 'json'",

@@ -9,6 +9,7 @@ mod backups;
 mod channels;
 mod commits;
 mod data;
+mod events;
 mod gtid_mode;
 mod lockouts;
 mod mariadb;
@@ -24,6 +25,7 @@ mod xa;
 use std::collections::{BTreeMap, BTreeSet};
 
 use kingbus_binlog::gtid::{Gtid, GtidSet, Uuid};
+use kingbus_mysql::EventStatus;
 use kingbus_source::Reply;
 
 pub use self::channels::Channel;
@@ -164,6 +166,7 @@ pub enum Change {
     Variable(&'static str, String),
     /// A channel was started, stopped, changed or removed.
     Channel(String),
+    EventEnabled(String),
     /// This was dated by a session whose clock is fixed.
     Misdated(&'static str),
 }
@@ -182,6 +185,8 @@ pub struct Server {
     pub is_disk_full: bool,
     pub channels: Vec<Channel>,
     pub group: Option<Group>,
+    /// The scheduled events of the database `d`.
+    pub events: BTreeMap<&'static str, EventStatus>,
     /// How long the applier takes for one transaction.
     pub apply_ms: u64,
     /// What statements have changed, with the user of each. The model's owner may drain it.
@@ -227,6 +232,7 @@ impl Server {
             is_disk_full: false,
             channels: Vec::new(),
             group: None,
+            events: BTreeMap::new(),
             apply_ms: 0,
             changes: Vec::new(),
             is_up: true,

@@ -21,7 +21,8 @@ impl Server {
             return Ok(Some(reply));
         }
         let outcome = self
-            .dispatch(id, sql)
+            .event_statement(id, sql)
+            .or_else(|| self.dispatch(id, sql))
             .or_else(|| self.administration(id, sql))
             .ok_or_else(|| UnknownStatement(sql.to_owned()))?;
         Ok(match outcome {

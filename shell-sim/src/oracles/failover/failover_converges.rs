@@ -4,9 +4,10 @@
 use kingbus_api::alert::{AlertStatus, Kind, Severity};
 use kingbus_api::states::SourceState;
 use kingbus_api::status::Status;
+use kingbus_mysql::EventStatus;
 
 use super::hooks_are_steps::HookRuns;
-use super::{Facts, has_semi_sync_fence};
+use super::{Facts, events_follow_the_source, has_semi_sync_fence};
 use crate::engine::Env;
 use crate::models::fleet::{Host, Quirk, ServerId, UNRELATED_HOST};
 use crate::oracles::{Verdict, source_lag};
@@ -42,7 +43,9 @@ impl Convergence {
         hooks: &HookRuns,
         status: &Status,
     ) -> Verdict {
-        let verdict = check_status(env, hooks, status).and_then(|()| check_servers(env, facts));
+        let verdict = check_status(env, hooks, status)
+            .and_then(|()| check_servers(env, facts))
+            .and_then(|()| events_follow_the_source::check_primary(env, status));
         self.is_impossible = is_impossible(env, status);
         if verdict.is_err() && !self.is_impossible {
             self.settled_us = None;
@@ -56,6 +59,8 @@ impl Convergence {
         }
         let is_stored = source_lag(env.sources, env.oracles).is_none();
         self.is_reached = facts.tenure.written_us >= settled_us + CONVERGED_US && is_stored;
+        let is_left = self.is_reached && events_follow_the_source::is_reported(status);
+        env.probes.hit_if(is_left, "excused_unknown_events");
         if env.now_us > env.timeline.healed_us.unwrap_or(env.now_us) + DEADLINE_US {
             verdict?;
             require!(self.is_reached, "writes are not acknowledged and stored");
@@ -85,6 +90,10 @@ impl Convergence {
             || is(Kind::CandidateIncomplete) && alert.text.starts_with(UNRELATED_HOST)
             || is(Kind::CandidateIncomplete)
                 && names(&|host| host.mysql.was_loaded() && is_stopped_replica(host))
+            || is(Kind::EventsDisabled)
+                && names(&|host| {
+                    (host.mysql.events.values()).any(|one| *one == EventStatus::Replicated)
+                })
             || is(Kind::CandidateNotReplicating) && names(&is_stopped_replica)
             || is(Kind::CandidateLagging)
                 && names(&|host| !host.mysql.executed().contains_set(stored))

@@ -12,6 +12,7 @@ macro_rules! require {
 }
 
 pub(crate) mod blockers_hold;
+pub(crate) mod events_follow_the_source;
 pub(crate) mod failover_converges;
 pub(crate) mod hooks_are_steps;
 pub(crate) mod mistakes_do_no_harm;
@@ -70,6 +71,7 @@ pub(crate) struct Tenure {
     pub has_restarted: bool,
     /// Whether the operator has accepted the loss of its writes.
     pub is_forced: bool,
+    pub was_switchover_requested: bool,
     /// Whether its disk was full at the end of its latest promotion, whose stages time out.
     is_unfinished: bool,
     /// Whether kingbus lacked privileges on it right after it was made writable, even before a restart.

@@ -9,7 +9,7 @@ use super::{Facts, PerServer, count_while, has_semi_sync_fence};
 use crate::engine::Env;
 use crate::models::fleet::{KINGBUS, Quirk, ServerId};
 use crate::oracles::Verdict;
-use crate::workloads::failover::FENCE_HOOK;
+use crate::workloads::failover::{FENCE_HOOK, REQUIRES_FENCE};
 
 const ORACLE: &str = "one_server_is_writable";
 
@@ -155,6 +155,11 @@ impl Fences {
             if !waits {
                 let had_to_wait = facts.is_noticed(server) && !has_restarted_writable;
                 require!(!had_to_wait, "{event}, and is reachable again");
+                let has_consent = REQUIRES_FENCE.get(env.settings) == 0
+                    || facts.tenure.is_forced
+                    || facts.tenure.was_switchover_requested
+                    || has_restarted_writable;
+                require!(has_consent, "{event}, and nobody has accepted the loss");
                 exposure.no_fence.before = Some(env.oracles.history.executed().clone());
             }
         }

@@ -60,6 +60,7 @@ impl Workload for Checks {
             Some(Mishap::Rotate | Mishap::DropTable) => Ok(()),
             Some(Mishap::Switchover(_)) => {
                 self.blockers.switchover_requested(env);
+                self.facts.tenure.was_switchover_requested = true;
                 Ok(())
             }
             Some(Mishap::SetAsSource | Mishap::Mistype) => Ok(()),
@@ -392,6 +393,9 @@ impl Checks {
                     }
                     Change::Variable(name, value) if name == fence && value == "ON" => {
                         self.writes.fenced(env, server)
+                    }
+                    Change::EventEnabled(name) => {
+                        events_follow_the_source::check_enabled(env, server, &name)?
                     }
                     _ => {}
                 }

@@ -7,6 +7,7 @@ use super::*;
 use crate::oracles::failover::NOTICE_MS;
 use crate::rng::Rng;
 use crate::schedule::{Fault, Hardware, Schedule, Settings, Syntax, What};
+use crate::workloads::mariadb::DOMAINS;
 
 /// The cluster is configured and has observed every server by this time.
 const FIRST_FAULT_MS: u64 = 4_000;
@@ -98,9 +99,13 @@ pub(super) fn profile(schedule: &mut Schedule, rng: &mut Rng) {
     add_maintenance(schedule);
     stretch_a_fault(schedule);
     add_dba(schedule);
+    let rng = &mut Rng::new(schedule.seed, "policy", 0);
+    let settings = &mut schedule.settings;
     // With a hook there is always a fence, so a failover must not need the consent to data loss.
-    let has_hook = FENCE_HOOK.get(&schedule.settings);
-    REQUIRES_FENCE.set(&mut schedule.settings, has_hook);
+    let requires_fence = rng.chance(300_000) || FENCE_HOOK.get(settings) > 0;
+    REQUIRES_FENCE.set(settings, u64::from(requires_fence));
+    let is_plain_mysql = GROUP.get(settings) == 0 && DOMAINS.get(settings) == 0;
+    EVENTS.set(settings, u64::from(rng.chance(300_000) && is_plain_mysql));
 }
 
 /// Adds work on a candidate, and a recovery.

@@ -33,6 +33,7 @@ pub const WORKLOAD: Registration = Registration {
         FAILOVER_MS,
         ATTACHES,
         REQUIRES_FENCE,
+        EVENTS,
         PROMOTE_HOOK,
         FENCE_HOOK,
         HOOK_FAULT_PPM,
@@ -64,7 +65,9 @@ pub(crate) const FAILOVER_MS: Setting = setting("failover_ms", 1_000, 60_000);
 /// 1: a source that has failed becomes a replica.
 const ATTACHES: Setting = setting("attaches", 0, 1);
 /// 1: the policy does not allow data loss.
-const REQUIRES_FENCE: Setting = setting("requires_fence", 0, 1);
+pub(crate) const REQUIRES_FENCE: Setting = setting("requires_fence", 0, 1);
+/// 1: the first source has an enabled and a disabled scheduled event.
+const EVENTS: Setting = setting("events", 0, 1);
 pub(crate) const PROMOTE_HOOK: Setting = setting("promote_hook", 0, 1);
 pub(crate) const FENCE_HOOK: Setting = setting("fence_hook", 0, 1);
 /// The share of hook runs that fail or hang.
@@ -131,6 +134,7 @@ const PROBES: &[(&str, Rate)] = &[
     ("table_dropped_on_a_candidate", Expected),
     ("missing_table_found", Expected),
     ("source_confirmed", Expected),
+    ("event_enabled", Expected),
     ("summary_of_a_promotion", Rare),
     ("candidate_refused", Rare),
     ("excused_no_fence", Excuse(30_000)),
@@ -143,6 +147,8 @@ const PROBES: &[(&str, Rate)] = &[
     ("excused_missing_privileges", Excuse(10_000)),
     ("excused_full_disk", Excuse(5_000)),
     ("excused_skipped_hook", Excuse(15_000)),
+    ("excused_unknown_events", Excuse(10_000)),
+    ("excused_operator_accepted_a_loss", Excuse(10_000)),
     ("excused_operator_granted_privileges", Excuse(20_000)),
     ("excused_operator_forced_a_switchover", Excuse(20_000)),
     ("excused_operator_skipped_a_hook", Excuse(15_000)),

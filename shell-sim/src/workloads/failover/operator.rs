@@ -156,6 +156,14 @@ fn follow_alert(env: &mut Env<'_>, alert: &AlertStatus, status: &Status) {
         host.quirks.retain(|quirk| *quirk != Quirk::Unprivileged);
         host.update_account();
         "excused_operator_granted_privileges"
+    } else if !is_alive
+        && alert
+            .text
+            .contains("accept the loss with `kingbus switchover`")
+    {
+        env.after(0, Checks::forced);
+        switch_over(env, None, false, false);
+        "excused_operator_accepted_a_loss"
     } else if is_gone && let Some(next) = failover.and_then(|failover| failover.next.as_ref()) {
         env.after(0, Checks::forced);
         switch_over(env, Some(ServerId::at(next)), false, true);

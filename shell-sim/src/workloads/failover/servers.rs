@@ -1,13 +1,14 @@
 //! Sets up the servers as the schedule describes them, runs their clocks, and encodes their binlogs.
 
 use kingbus_binlog::gtid::{Gtid, Tsid, Uuid};
+use kingbus_mysql::EventStatus;
 
 use super::applications::Applications;
 use super::checks::Checks;
 use super::faults::{Mishap, mishap};
 use super::maintenance::QUIET_TABLE;
 use super::receivers::Receivers;
-use super::{GROUP, MAX_CONNECTIONS, SERVERS, group};
+use super::{EVENTS, GROUP, MAX_CONNECTIONS, SERVERS, group};
 use crate::engine::Env;
 use crate::models::fleet::{
     APPLICATION, FOREIGN_CHANNEL, Host, KINGBUS, Quirk, ROOT, ServerId, TICK_MS,
@@ -16,6 +17,7 @@ use crate::models::server::{Channel, Entry, Group, Options, Server, Version};
 use crate::models::source::transactions::{Recipe, TransactionKind};
 use crate::models::source::{Sources, source_uuid};
 use crate::oracles::Verdict;
+use crate::oracles::failover::events_follow_the_source::{DISABLED, ENABLED};
 use crate::schedule::Settings;
 use crate::workloads::mariadb::DOMAINS;
 
@@ -128,6 +130,16 @@ fn new_host(env: &Env<'_>, server: ServerId) -> Host {
             is_online: true,
             election: None,
         });
+    }
+    if EVENTS.get(env.settings) > 0 {
+        let statuses = if server == ServerId::FIRST {
+            [EventStatus::Enabled, EventStatus::Disabled]
+        } else {
+            [EventStatus::Replicated; 2]
+        };
+        host.mysql
+            .events
+            .extend([ENABLED, DISABLED].into_iter().zip(statuses));
     }
     if server == ServerId::FIRST {
         host.mysql.assign("read_only", "OFF");
