@@ -71,6 +71,8 @@ async function sinks(ui, webhook) {
   await ui.open('Sinks');
   await click('Add a sink');
   await dialog.getByLabel('Name').fill('orders');
+  await dialog.getByRole('button', { name: 'Add', exact: true }).click();
+  await ui.sees(dialog, 'Enter the Kafka brokers');
   await dialog.getByLabel('webhook URL').fill(webhook);
   await dialog.getByLabel('Tables').fill('orders');
   await dialog.getByRole('button', { name: 'Add', exact: true }).click();
@@ -134,7 +136,7 @@ async function healthy(ui, { admin, source, candidates, replica }) {
   await ui.sees(ui.card('search-index'), 'lag');
 
   await ui.open('Source');
-  await ui.sees(ui.region('Failover'), 'Enabled', candidates[0]);
+  await ui.sees(ui.region('Failover'), 'Ready', candidates[0]);
   await ui.look('source');
   await ui.open('Nodes');
   await ui.sees(ui.region('Members'), '3 of 3 voters');
@@ -378,7 +380,8 @@ async function streams(ui, { admin }) {
   await ui.open('Sinks');
   await page.getByRole('button', { name: 'Add a sink' }).click();
   await ui.sees(ui.dialog, 'Stream b');
-  // The empty form is refused. Only its path matters.
+  // A form without a name is refused. Only its path matters.
+  await ui.dialog.getByLabel('webhook URL').fill('http://127.0.0.1:9/');
   const sent = page.waitForResponse((response) => response.request().method() === 'POST');
   await ui.confirm('Add', 'Close');
   assert.equal((await sent).url(), `${start}v1/streams/b/sinks`);

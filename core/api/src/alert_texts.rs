@@ -30,9 +30,9 @@ impl Kind {
                  acknowledges.",
                 "Fix the cause that this alert names. To let commits continue unprotected, run `SET GLOBAL \
                  rpl_semi_sync_source_enabled = OFF` on the source \
-                 (`rpl_semi_sync_master_enabled` with the older plugin). That and a clean \
-                 shutdown acknowledge commits that a failover would lose, so run `kingbus \
-                 failover disable` first. Without a quorum, first wait until commits have hung for 60 s.",
+                 (`rpl_semi_sync_master_enabled` with the older plugin). A failover could lose those commits, \
+                 as it could after a clean shutdown. So first run `kingbus failover disable`. If there is no \
+                 quorum, wait instead until commits have hung for 60 s.",
             ),
             Kind::StoodDown => (
                 "stood-down",
@@ -310,8 +310,8 @@ impl Kind {
                 Critical,
                 "The source must be replaced, but the failover cannot start or complete, so applications \
                  may be unable to write. An automatic failover continues once the cause is fixed.",
-                "Follow the alert's advice, or run `kingbus candidates` and fix the cause, starting with any \
-                 failed hook. `kingbus switchover --dry-run` shows what a manual switchover would risk.",
+                "Fix the reported cause, starting with any failed hook. `kingbus candidates` lists all \
+                 blockers. `kingbus switchover --dry-run` shows what a manual switchover would risk.",
             ),
             Kind::CandidateIncomplete => (
                 "candidate-incomplete",

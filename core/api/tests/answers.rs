@@ -277,7 +277,7 @@ fn failover_is_ready_only_if_nothing_would_keep_it_from_happening() {
             (
                 |c| c.failover.candidates[0].is_source = true,
                 "warning No candidate",
-                "After 5 s",
+                "would fail",
             ),
             (
                 |c| c.source.state = SourceState::Paused,

@@ -104,7 +104,7 @@ impl View {
             // The rest counts the voters of one stream.
             let node = one.text.split(". ").next().unwrap_or_default();
             one.text = format!(
-                "{node}. Streams with a copy on it: {}. {}",
+                "{node}. Named streams with a copy on it: {}. {}",
                 self.streams_on(NodeId(one.node)),
                 self.quorum_margins(NodeId(one.node))
             );

@@ -83,6 +83,7 @@ fn slow_no_listing_repeats_an_outdated_report() {
                 let (text, _) = node.command(&words(command), None);
                 assert!(text.contains(expected), "{command}: {text}");
                 assert_eq!(claim_in_text(&text), None, "{command}: {text}");
+                assert!(!text.contains("no schema history"), "{command}: {text}");
             });
             scope.spawn(move || {
                 let (text, _) = node.command(&words(&format!("{command} --json")), None);

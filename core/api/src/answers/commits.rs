@@ -83,7 +83,7 @@ fn of_source(source: &SourceStatus) -> StatusAnswer {
         Commits::Blocked => (
             Level::Critical,
             "Blocked",
-            "They wait, and nothing acknowledges them.",
+            "Commits are waiting for a semi-sync acknowledgement.",
         ),
         Commits::MayBeBlocked => (
             Level::Critical,

@@ -22,8 +22,11 @@ pub(super) fn answer(evidence: &Evidence<'_>) -> StatusAnswer {
             .detail(format!("The current step is {}.", operation.step))
             .with_alert(evidence.alert(&[Kind::FailoverBlocked, Kind::HookFailed]));
     }
-    readiness(evidence, state)
-        .detail(policy(state))
+    let answer = readiness(evidence, state);
+    // The policy says what kingbus would do, which contradicts any obstacle.
+    let has_obstacle = matches!(answer.level, Level::Warning | Level::Critical);
+    answer
+        .detail_if_any((!has_obstacle).then(|| policy(state)))
         .detail_if_any(maintenance(state))
         .with_alert(evidence.alert(&[Kind::HookFailed]))
 }
@@ -44,7 +47,8 @@ fn readiness(evidence: &Evidence<'_>, state: &FailoverStatus) -> StatusAnswer {
         } else {
             Level::Notice
         };
-        return StatusAnswer::new(level, "No candidate");
+        let detail = is_automatic.then(|| "An automatic failover would fail.".to_owned());
+        return StatusAnswer::new(level, "No candidate").detail_if_any(detail);
     }
     if is_automatic && source.state == SourceState::Paused {
         return warning("Suspended", "Replication is paused.");

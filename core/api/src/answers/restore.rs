@@ -48,7 +48,7 @@ pub(super) fn answer(evidence: &Evidence<'_>, archive: &ArchiveState) -> StatusA
             "Unknown",
             "This node is not upgraded yet. See `kingbus backups`.",
         ),
-        ArchiveState::Unconfigured => (Level::Notice, "No archive", "Backups need one."),
+        ArchiveState::Unconfigured => (Level::Notice, "No archive", "Backups require an archive."),
         ArchiveState::Unlisted => (
             Level::Warning,
             "Unknown",

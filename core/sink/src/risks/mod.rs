@@ -36,6 +36,8 @@ pub struct Evidence {
     pub binlog_filters: String,
     pub source: SourceTraits,
     pub history: Option<Arc<History>>,
+    /// Set if there may be a history that the node cannot get, as without a quorum.
+    pub history_error: Option<String>,
     pub has_query_server: bool,
 }
 
@@ -91,7 +93,7 @@ pub fn assess(sink @ (config, selection): Subject<'_>, evidence: &Evidence) -> V
             }
             risks.extend(of_patterns(sink, history));
         }
-        None => risks.extend(without_history(config)),
+        None => risks.extend(without_history(config, evidence)),
     }
     if config.outbox.is_none() {
         risks.extend(topics::assess(config, &tables));
@@ -165,6 +167,11 @@ fn of_source((config, selection): Subject<'_>, evidence: &Evidence) -> Vec<Risk>
 fn unenforceable_rules(config: &Config, evidence: &Evidence) -> Option<Risk> {
     let text = "Without a schema history, a typo or a generated column can reveal a hidden column. Grant \
                 REFERENCES ON *.* to the replication account, or use only --include-columns.";
+    let text = if evidence.history_error.is_some() {
+        "The column rules cannot be checked while the schema history is unavailable."
+    } else {
+        text
+    };
     (evidence.history.is_none() && needs_history(config)).then(|| Risk::Unsafe(text.to_owned()))
 }
 
@@ -172,7 +179,13 @@ fn is_set(setting: &Option<String>) -> bool {
     setting.as_ref().is_some_and(|text| !text.is_empty())
 }
 
-fn without_history(config: &Config) -> Vec<Risk> {
+fn without_history(config: &Config, evidence: &Evidence) -> Vec<Risk> {
+    if let Some(error) = &evidence.history_error {
+        let text = format!(
+            "The tables were not checked, because the schema history is unavailable: {error}"
+        );
+        return vec![Risk::Advice(text)];
+    }
     let remedy = "Grant REFERENCES ON *.* to the replication account.";
     let mut risks = vec![Risk::Advice(format!(
         "There is no schema history, so foreign key cascades go unnoticed, and columns have names only \

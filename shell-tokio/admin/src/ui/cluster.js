@@ -161,13 +161,6 @@ export function streamFailoverState({ failover }) {
   return FAILOVER_READINESS[failover ?? ''] ?? ['notice', 'Unknown'];
 }
 
-/** @param {Schema<'SuccessionStatus'>} failover */
-export function failoverPolicy({ after_ms: ms, promotes }) {
-  if (ms === null) return 'Automatic failover is off.';
-  const action = promotes ? 'promotes the best candidate' : 'switches to an externally promoted candidate';
-  return `After ${duration(ms / 1000)}, kingbus ${action}.`;
-}
-
 /**
  * @param {string} fence
  * @returns {State}

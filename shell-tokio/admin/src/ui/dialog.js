@@ -12,7 +12,7 @@ import { STREAM } from './scope.js';
  * @param {string} title
  * @param {string} verb The label of the confirm button.
  * @param {Child} body
- * @param {() => Promise<string>} action
+ * @param {() => Promise<string | string[]>} action Returns the result, which warnings may follow.
  */
 export function confirm(title, verb, body, action) {
   const controls = h('fieldset', {}, STREAM && h('p', {}, 'Stream ', h('strong', {}, STREAM)), body);
@@ -25,7 +25,8 @@ export function confirm(title, verb, body, action) {
     accept.remove();
     render(result, banner('active', 'In progress. Closing this dialog does not cancel it.'));
     try {
-      render(result, banner('ok', await action()));
+      const texts = [await action()].flat();
+      render(result, texts.map((text, index) => banner(index === 0 ? 'ok' : 'warning', text)));
     } catch (error) {
       const isRefused = error instanceof ApiError && error.status !== NO_RESPONSE;
       const unknown = isRefused ? '' : ' The action may have taken effect: see the events.';

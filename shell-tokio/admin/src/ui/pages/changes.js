@@ -1,6 +1,7 @@
 // Shows the most recent row changes, and new ones as they are committed.
 
 import { ChangeStream, RECENT_TRANSACTIONS } from '../change-stream.js';
+import { sourceState } from '../cluster.js';
 import {
   badge, banner, button, h, mono, panel, render, selectFilter, table, textInput, toolbar,
 } from '../dom.js';
@@ -28,6 +29,7 @@ export function changesPage({ query, signal }) {
   /** @type {Change[]} */
   let rows = [];
   let isDirty = true;
+  let isIngesting = true;
 
   const open = () => {
     const [wanted, needle] = [operation.value, contains.value.trim().toLowerCase()];
@@ -42,7 +44,8 @@ export function changesPage({ query, signal }) {
   let stream = open();
 
   const draw = () => {
-    const { state, error } = stream;
+    const { error } = stream;
+    const state = stream.state === 'Live' && !isIngesting ? 'Waiting for the source' : stream.state;
     render(controls, badge(state === 'Live' ? 'ok' : error ? 'critical' : 'notice', state),
       stream.isRunning ? button('Pause', () => stream.pause())
         : state === 'Paused' && button('Resume', () => stream.resume()));
@@ -66,7 +69,12 @@ export function changesPage({ query, signal }) {
     h('label', { class: 'grow' }, 'Tables', tables), h('label', {}, 'Operation', operation),
     h('label', { class: 'grow' }, 'Contains', contains),
     h('label', {}, 'After', after), h('label', {}, 'Until', until), h('button', {}, 'Apply'));
-  return { element: panel(`The latest ${ROWS_MAX} changes`, controls, filters, errors, list) };
+  return {
+    element: panel(`The latest ${ROWS_MAX} changes`, controls, filters, errors, list),
+    show(status) {
+      isIngesting = sourceState(status)[0] === 'ok';
+    },
+  };
 }
 
 /** @param {Change[]} rows Oldest first. They are shown newest first. */
@@ -78,5 +86,5 @@ function changeTable(rows) {
     ['Change', (change) => mono(details(change)), 'wide'],
     ['GTID', gtidLink, 'nowrap'],
     ['Row', historyLink, 'nowrap'],
-  ], 'No matching change has arrived.');
+  ], 'No change in this range matches. To search further back, set After.');
 }

@@ -50,7 +50,9 @@ function disksPanel(status) {
     const report = currentReport(node);
     return report ? [{ ...report, node: node.node }] : [];
   });
-  return panel('Disks', null, table(rows, [
+  const missing = status.nodes.filter((node) => !currentReport(node)).map(({ node }) => node);
+  const note = missing.length > 0 && banner('warning', `Unreachable nodes: ${missing.join(', ')}.`);
+  return panel('Disks', null, note, table(rows, [
     ['Node', (row) => h('strong', {}, row.node)],
     ['State', (row) => (row.disk === 'ok'
       ? badge('ok', 'OK')

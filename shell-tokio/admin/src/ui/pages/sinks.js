@@ -70,13 +70,14 @@ function sinkTable(sinks) {
 function details({ status, position, snapshot, settings }) {
   const { name, node, report } = status;
   const given = Object.entries(settings).filter(([, value]) => value !== null);
+  const hasReport = status.state !== 'unknown';
   return panel(`Sink ${name}`, null, facts([
     ['Runs on', node && `Node ${node}`],
-    ['Position', position],
+    ['Position (SCN)', position],
     ['Snapshot', snapshot],
-    ['Delivered', count(report.records, 'record')],
-    ['Failed attempts', number(report.errors)],
-    ['Dead letters', number(report.dead_letters)],
+    ['Delivered', hasReport && count(report.records, 'record')],
+    ['Failed attempts', hasReport && number(report.errors)],
+    ['Dead letters', hasReport && number(report.dead_letters)],
     ['Latest dead letter', status.dead_letter],
     ['Not fenced', status.fencing_error],
     ['Settings', given.map(([setting, value]) => h('div', { class: 'mono' }, `${setting} = ${value}`))],
@@ -142,6 +143,7 @@ function add() {
     h('p', {}, message('For TLS, SASL and topic options, use `kingbus sinks add`.')),
   ], async () => {
     const to = destination.value.trim();
+    if (!to) throw new ApiError(400, 'Enter the Kafka brokers or a webhook URL.');
     const kind = to.includes('://') ? 'url' : 'kafka';
     const settings = {
       [kind]: to, tables: tables.value, format: format.value, markers: markers.checked || null,
@@ -150,7 +152,8 @@ function add() {
     const sink = await post('/v1/sinks', { name: name.value.trim(), ...start.values(), settings })
       .catch(throwWithLabel);
     const { secret } = sink.settings;
-    return `Added the sink.${secret ? ` Its signing secret is shown only once: \`${secret}\`` : ''}`;
+    const added = `Added the sink.${secret ? ` Its signing secret is shown only once: \`${secret}\`` : ''}`;
+    return [added, ...sink.warnings ?? []];
   });
 }
 
@@ -196,8 +199,8 @@ function repair(name, settings) {
   const body = [
     h('p', {}, 'They are read from the query server and delivered again.'),
     !settings.markers && settings.repair !== 'compare' && banner('warning',
-      'This sink cannot delete old rows, so a table that may have some stays stale. Clear it at the ' +
-      'destination first, and acknowledge it once it has been read.'),
+      'This sink cannot delete rows at the destination, so a table stays stale if deleted rows may remain. ' +
+      'Clear it there first, and acknowledge it once it has been read.'),
   ];
   confirm(`Repair the stale tables of ${name}?`, 'Repair', body,
     () => post(pathOf(name, '/repair'), {}).then(() => 'The tables will be read again.'));

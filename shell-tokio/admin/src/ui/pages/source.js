@@ -76,15 +76,13 @@ function replicationPanel(status, isAdmin) {
   const state = cluster.sourceState(status);
   const isStreaming = state[0] === 'ok';
   const { schema } = status;
-  const { commits } = status.answers;
-  const tone = /** @type {import('../dom.js').Tone} */ (commits.level);
   const control = isAdmin && status.leader !== null && (source.state === 'paused'
     ? button('Resume…', () => resume(status))
     : button('Pause…', () => pause(status)));
   return panel('Replication', control,
     facts([
       ['Source', [h('strong', {}, cluster.address(source)), ' ', badge(...state)]],
-      ['Commits', [badge(tone, commits.summary), ' ', muted(commits.details.join(' '))]],
+      ['Commits', answer(status.answers.commits)],
       ['Lag', isStreaming && source.behind_ms !== null && duration(source.behind_ms / 1000)],
       ['MySQL version', source.version],
       ['User', source.user],
@@ -98,6 +96,12 @@ function replicationPanel(status, isAdmin) {
     source.error !== null && banner('critical', source.error));
 }
 
+/** @param {Schema<'StatusAnswer'>} one */
+function answer({ level, summary, details }) {
+  const tone = /** @type {import('../dom.js').Tone} */ (level);
+  return [badge(tone, summary), ' ', muted(message(details.join(' ')))];
+}
+
 /** @param {NonNullable<Status['schema']>} schema */
 function columnNames({ names, stopped, report: { tables, unknown_tables, error } }) {
   const origin = { binlog: 'From the binlog', history: 'From the schema history', none: 'None' }[names];
@@ -106,7 +110,7 @@ function columnNames({ names, stopped, report: { tables, unknown_tables, error }
     tables !== null && `Tables: ${tables}, unknown: ${unknown_tables}.`,
     error !== null && `Cannot read table definitions: ${error}`,
   ];
-  return [origin, ' ', muted(notes.filter(Boolean).join(' '))];
+  return [`${origin}. `, muted(notes.filter(Boolean).join(' '))];
 }
 
 /** @param {NonNullable<Status['schema']>} schema */
@@ -124,12 +128,10 @@ function failoverPanel(status) {
   const hasCandidates = failover.candidates.length > 0;
   return panel('Failover', null,
     facts([
-      ['Automatic failover', failover.after_ms === null
-        ? badge('notice', 'Disabled')
-        : [badge('ok', 'Enabled'), ' ', muted(cluster.failoverPolicy(failover))]],
-      ['Old source', failover.attaches_old_source && 'Attached as a replica when it returns'],
+      ['State', answer(status.answers.failover)],
+      ['Attach former source', failover.attaches_old_source && 'As a replica, when it returns'],
       ['Next source', failover.next ?? 'None'],
-      ['Takes writes', status.writer ?? badge('warning', 'No server')],
+      ['Writer', answer(status.answers.writer)],
       ['If the source fails', hasCandidates && badge(...cluster.fenceState(failover.failover_fence))],
       ['Former source', failover.fence && badge(...cluster.fenceState(failover.fence))],
     ]),

@@ -29,13 +29,15 @@ pub(super) async fn evidence(
     let node = port.node().await?;
     let catalog = node.applied_catalog().await?;
     let stored = catalog.identity.unwrap_or_default().variables;
+    let history = port.tracker.current(&node).await;
     Ok(Evidence {
         variables: source.map_or(&*stored, |seen| &seen.variables).clone(),
         binlog_filters: source
             .and_then(|seen| seen.binlog_filters.clone())
             .unwrap_or_default(),
         source: SourceTraits::of(&stored),
-        history: port.tracker.current(&node).await.unwrap_or_default(),
+        history_error: history.as_ref().err().map(|refusal| refusal.text.clone()),
+        history: history.unwrap_or_default(),
         has_query_server: catalog.cdc.query_server.is_some(),
     })
 }
