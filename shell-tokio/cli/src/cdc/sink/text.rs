@@ -61,6 +61,7 @@ pub(super) fn details(
     }: SinkDetails,
 ) -> String {
     let report = &status.report;
+    let counter = |count: u64| (status.state != SinkState::Unknown).then_some(count);
     let state = json!({
         "position": position,
         "transactions after it": status.lag_transactions,
@@ -68,9 +69,9 @@ pub(super) fn details(
         "snapshot error": status.snapshot_error,
         "error": report.error,
         "warning": report.warning,
-        "records": report.records,
-        "failed attempts": report.errors,
-        "dead letters": report.dead_letters,
+        "records": counter(report.records),
+        "failed attempts": counter(report.errors),
+        "dead letters": counter(report.dead_letters),
         "latest dead letter": status.dead_letter,
         "not fenced": status.fencing_error,
     });
