@@ -59,7 +59,7 @@ impl ReadOutlook {
 }
 
 /// The report that nodes exchange has a released format, in which an error is only its text.
-fn is_permanent(reported: &str) -> bool {
+pub(crate) fn is_permanent(reported: &str) -> bool {
     [
         SnapshotError::Denied,
         SnapshotError::Relay,

@@ -162,6 +162,37 @@ fn table_whose_definition_cannot_be_read_reveals_nothing() {
 }
 
 #[test]
+fn rows_with_column_names_do_not_wait_for_an_account_that_has_lost_its_privileges() {
+    let versions = Versions::all(Version::V8_4);
+    let stage = Stage::start("unlogged-denied", 1, versions, &[FULL_METADATA]);
+    let (address, receiver) = listen(VecDeque::new());
+    let received = || receiver.lock().expect("no panic").accepted.clone();
+    create(&stage, "shop");
+    let rules = "--tables shop.*,!shop.cards --exclude-columns shop.users.ssn";
+    run(
+        &stage,
+        &format!("sinks add s --url http://{address}/ {rules}"),
+    );
+    for (n, ddl) in [
+        "REVOKE REFERENCES ON *.* FROM repl",
+        "ALTER TABLE users ADD n INT",
+    ]
+    .iter()
+    .enumerate()
+    {
+        let script = format!(
+            "SET sql_log_bin = 0; {ddl}; SET sql_log_bin = 1; FLUSH LOCAL TABLES; \
+             UPDATE orders SET pan = {n}; UPDATE users SET note = 'note-{n}'"
+        );
+        execute(&stage, "shop", &script);
+        wait::until("the row arrives", || {
+            received().contains(&format!("note-{n}")).then_some(())
+        });
+    }
+    assert!(!received().contains("hidden-"), "{}", received());
+}
+
+#[test]
 fn sink_and_snapshot_reveal_nothing_with_full_metadata() {
     sink_and_snapshot_reveal_nothing("unlogged-full", Version::V8_4, &[FULL_METADATA]);
 }

@@ -14,10 +14,13 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::RangeInclusive;
 
+use kingbus_api::status::Status;
+
 pub use self::stream::StreamOrders;
 use crate::history::State;
 use crate::lineage::folded;
 use crate::provenance::folded_names;
+use crate::wait::is_permanent;
 use crate::{Definition, History, Name, Snapshot, SnapshotError, fold_case};
 
 /// How many ranges of confirmed transactions a node remembers for a table.
@@ -66,6 +69,15 @@ impl OrderCheck {
             is_repeated: false,
             others: Vec::new(),
         }
+    }
+
+    /// Whether to do without the source. Rows with column names do not wait for reads that it refuses.
+    pub fn is_futile(&self, status: &Status) -> bool {
+        let error = status
+            .schema
+            .as_ref()
+            .and_then(|schema| schema.report.error.as_deref());
+        !self.needs_order && error.is_some_and(is_permanent)
     }
 }
 

@@ -33,7 +33,8 @@ impl SchemaTracker {
         check: &OrderCheck,
     ) -> Result<Option<OrderAnswer>, SnapshotError> {
         let mut checks = self.orders.lock().await;
-        let has_source = node.schemas().await?.source.is_some();
+        let has_source = node.schemas().await?.source.is_some()
+            && !check.is_futile(&*node.current_status().await?);
         let names = match checks
             .checked
             .step(&*self.required(node).await?, check, has_source)
