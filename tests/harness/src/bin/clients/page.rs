@@ -23,7 +23,8 @@ snapshot, and zongji, from scratch against a node under write load.
 
 The tools below run with [their default settings](../guides/cdc-tools.md) against a node, beside a control
 against the source. **Works** means that each row arrived once, in order, and with the right column names.
-**Control fails** means that the tool cannot do this on the server itself.
+**Control fails** means that the tool cannot do this on the server itself. The second table has only the
+rows that differ from the first.
 ";
 
 const TAIL: &str = "

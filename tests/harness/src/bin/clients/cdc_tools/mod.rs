@@ -35,7 +35,10 @@ pub(crate) fn tables(only: &str) -> String {
         if !tools.is_empty() {
             let mut stage = Stage::start(version, tools);
             play(&mut stage);
-            tables += &stage.table();
+            let table = stage.table();
+            let is_repeated = |line: &&str| line.starts_with("| ") && tables.contains(*line);
+            let lines = table.split_inclusive('\n');
+            tables += &String::from_iter(lines.filter(|line| !is_repeated(line)));
         }
     }
     tables
