@@ -181,6 +181,8 @@ impl Workload for Dba {
                     drained = Some((head.len() + body.len()) as u64).filter(|_| !is_all);
                 }
             }
+            ReplicaEffect::Refuse { text, .. }
+                if text.contains("could not get") && follows_skip(env, visit.at) => {}
             ReplicaEffect::Refuse { reason, text, .. }
                 if has && visit.due.is_some() && reason != DumpError::DataLost =>
             {
@@ -418,4 +420,13 @@ fn status_statement(status: &Status, rng: &mut Rng) -> (String, Vec<String>) {
             vec![executed.minus(purged).to_string()],
         ),
     }
+}
+
+/// Whether GTIDs were skipped right before a stored transaction. `SET gtid_purged` does not move the
+/// position, so a client that starts there may be from before the skip.
+fn follows_skip(env: &Env<'_>, at: usize) -> bool {
+    let history = &env.oracles.history;
+    let stored = &history.transactions()[at];
+    let ahead = history.skipped_from((stored.file, stored.start));
+    ahead.iter().any(|(entry, ..)| *entry < stored.index)
 }
