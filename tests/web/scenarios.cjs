@@ -104,7 +104,7 @@ async function sinks(ui, webhook) {
   await ui.sees(ui.region('Tables'), 'Stale', 'skipped');
   await ui.look('sinks');
   await click('Repair');
-  await ui.sees(dialog, 'cannot delete old rows');
+  await ui.sees(dialog, 'cannot delete rows');
   await dialog.getByRole('button', { name: 'Cancel' }).click();
   await click('Acknowledge');
   await ui.confirm('Acknowledge', 'Acknowledged');

@@ -30,9 +30,9 @@ impl Kind {
                  acknowledges.",
                 "Fix the cause that this alert names. To let commits continue unprotected, run `SET GLOBAL \
                  rpl_semi_sync_source_enabled = OFF` on the source \
-                 (`rpl_semi_sync_master_enabled` with the older plugin). A failover could lose those commits, \
-                 as it could after a clean shutdown. So first run `kingbus failover disable`. If there is no \
-                 quorum, wait instead until commits have hung for 60 s.",
+                 (`rpl_semi_sync_master_enabled` with the older plugin). A failover could lose those \
+                 commits, as it could after a clean shutdown. So first run `kingbus failover disable`. \
+                 If there is no quorum, wait instead until commits have hung for 60 s.",
             ),
             Kind::StoodDown => (
                 "stood-down",
