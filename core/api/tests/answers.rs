@@ -242,7 +242,7 @@ fn commits_are_protected_only_on_current_evidence() {
             (
                 |c| c.source.commits = Commits::Blocked,
                 "critical Blocked",
-                "nothing acknowledges",
+                "waiting for a semi-sync",
             ),
             (
                 |c| c.raise(Kind::CommitsBlocked),
